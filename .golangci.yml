@@ -63,9 +63,7 @@ linters:
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
-            - github.com/treequorum/dmutex/dmutex/x/api/access
             - github.com/treequorum/dmutex/transport/x/addrcache
-            - github.com/treequorum/dmutex/transport/x/checksum
             - github.com/treequorum/dmutex/node/lab/geo
             - github.com/treequorum/dmutex/node/lab/pins
             - github.com/treequorum/dmutex/node/lab/simcmd
@@ -74,9 +72,8 @@ linters:
             - github.com/treequorum/dmutex/node/lab/testsize
             - github.com/treequorum/dmutex/transport/x/advice
             - github.com/treequorum/dmutex/transport/x/async
-            - github.com/treequorum/dmutex/dmutex/x/durable
-            - github.com/treequorum/dmutex/transport/x/fdlimit
-            - github.com/treequorum/dmutex/transport/x/mss
+            - github.com/treequorum/dmutex/transport/x/durable
+            - github.com/treequorum/dmutex/transport/x/sockets
             - github.com/treequorum/dmutex/transport/mtls # its files
             - github.com/treequorum/dmutex/transport/lab/testca
             - github.com/treequorum/dmutex/transport/lab/freeport
@@ -163,7 +160,7 @@ linters:
       # Only the solvers use the claims. The translator refuses any other function that is unused.
       - path: node/lab/spec/proof\.go
         linters: [unused]
-      # The linter does not see that hidden.Of reaches an embedded hidden.Field.
+      # The linter does not see that hidden.Get reaches an embedded hidden.Field.
       - path: ^dmutex/
         text: (field|type) hidden[A-Z]|previewer
         linters: [unused]

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/x/fdlimit"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // stage describes what a Port knows about an inbound connection. Each stage has its own limit, so
@@ -75,11 +75,11 @@ func (s *pendingSet) surplus(newcomer *portConn) *portConn {
 }
 
 // clientLimit returns how many clients may be connected.
-func (p *Port) clientLimit() int { return min(p.cfg.MaxClients, fdlimit.Peers()/4*3) }
+func (p *Port) clientLimit() int { return min(p.cfg.MaxClients, sockets.MaxPeers()/4*3) }
 
 // pendingLimit returns how many connections may be in a stage of the handshake.
 func (p *Port) pendingLimit(s stage) int {
-	share := min(p.cfg.MaxPending, fdlimit.Peers()/4) / 4
+	share := min(p.cfg.MaxPending, sockets.MaxPeers()/4) / 4
 	if s == stageAnonymous {
 		share *= 2
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/transport/x/advice"
 	"github.com/treequorum/dmutex/transport/x/async"
-	"github.com/treequorum/dmutex/transport/x/mss"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // addressPoll is how often a lateListener checks whether its address has appeared.
@@ -34,8 +34,8 @@ func listenLate(addr *net.TCPAddr, listen func(network, address string) (net.Lis
 	if listen != nil {
 		return l, nil
 	}
-	l.listen = mss.Listen
-	socket, err := mss.ListenAhead("tcp", addr.String())
+	l.listen = sockets.Listen
+	socket, err := sockets.ListenAhead("tcp", addr.String())
 	switch {
 	case err == nil:
 		l.socket = socket

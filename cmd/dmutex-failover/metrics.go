@@ -9,7 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/metrics"
-	"github.com/treequorum/dmutex/transport/x/mss"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // recordDecision logs a decision and counts it in the metrics. The decisions that need the
@@ -60,7 +60,7 @@ func (m exporter) serve(addr string, node *dmutex.Node) error {
 	if addr == "" {
 		return nil
 	}
-	listener, err := mss.Listen("tcp", addr)
+	listener, err := sockets.Listen("tcp", addr)
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
-	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
@@ -238,7 +237,7 @@ func (c *Cluster) disk(name string) *testbed.MemoryDisk {
 
 // start starts a node and points the relays to its address.
 func (c *Cluster) start(name string) (*dmutex.Node, error) {
-	n, err := c.hosts.Start(name, func(in inputs.Node) (*dmutex.Node, error) {
+	n, err := c.hosts.Start(name, func(in hidden.Inputs) (*dmutex.Node, error) {
 		return dmutex.Start(c.config(name, in))
 	})
 	if err != nil {
@@ -250,7 +249,7 @@ func (c *Cluster) start(name string) (*dmutex.Node, error) {
 	return n, nil
 }
 
-func (c *Cluster) config(name string, in inputs.Node) dmutex.Config {
+func (c *Cluster) config(name string, in hidden.Inputs) dmutex.Config {
 	cfg := dmutex.Config{LeaseTTL: time.Second}
 	if c.opts.Config != nil {
 		cfg = c.opts.Config(name)
@@ -286,7 +285,7 @@ func (c *Cluster) config(name string, in inputs.Node) dmutex.Config {
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {
 		in.Wall = func() time.Time { return time.Now().Add(offset) }
 	}
-	*hidden.Of(&cfg) = in
+	hidden.Set(&cfg, in)
 	return cfg
 }
 

@@ -3,7 +3,6 @@ package lab
 import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
-	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
@@ -13,7 +12,7 @@ import (
 // the network and the name server of c. It panics if the address of c is invalid.
 func Connect(c *client.Client) *dmutex.Locker {
 	var r dmutex.Remote
-	*hidden.Of(&r) = c
+	hidden.Set(&r, c)
 	locks, err := dmutex.Connect(r)
 	if err != nil {
 		panic(err)
@@ -23,6 +22,6 @@ func Connect(c *client.Client) *dmutex.Locker {
 
 // Traffic counts the messages that a node has sent.
 func Traffic(n *dmutex.Node) testbed.Traffic {
-	s, _ := proxy.Of(n).(meter.Source).Snapshot()
+	s, _ := proxy.Of(n).(proxy.Meter).Snapshot()
 	return testbed.TrafficOf(s.Core)
 }

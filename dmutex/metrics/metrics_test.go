@@ -19,8 +19,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -175,11 +175,11 @@ func TestWaitersHandoffsAndMessagesAreCounted(t *testing.T) {
 }
 
 // busySource is a source for which every metric has a value.
-type busySource struct{ meter.Source }
+type busySource struct{ proxy.Meter }
 
-func (busySource) Snapshot() (meter.Snapshot, bool) {
+func (busySource) Snapshot() (proxy.Snapshot, bool) {
 	run := status.JobRun{Began: time.Now(), Ended: time.Now()}
-	return meter.Snapshot{
+	return proxy.Snapshot{
 		Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}, {Name: "b", Self: true}}, HasDirectories: true},
 
 		CertificateExpiry: time.Now(), CAExpiry: time.Now(),

@@ -13,8 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/server"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
@@ -41,7 +40,7 @@ func LoadTokens(file string) ([]string, error) {
 	if text == "" {
 		return nil, nil
 	}
-	tokens, err := apitoken.ParseList(text)
+	tokens, err := access.ParseTokens(text)
 	if err != nil {
 		err = fmt.Errorf("%s: %w", TokenVariable, err)
 	}
@@ -191,15 +190,15 @@ func (c *config) socketWarnings() []string {
 // apiFields returns the addresses of the API and of the status page, for the log.
 func (c *config) apiFields() logrus.Fields {
 	if c.port == nil {
-		return logrus.Fields{logfield.API: c.endpoints.Socket}
+		return logrus.Fields{logging.APIKey: c.endpoints.Socket}
 	}
 	scheme := "http://"
 	if c.apiCert != nil {
 		scheme = "https://"
 	}
 	return logrus.Fields{
-		logfield.API:  access.Endpoints{Socket: c.endpoints.Socket, Port: c.port.String()}.String(),
-		logfield.Page: scheme + dialAddr(c.port) + server.PagePath,
+		logging.APIKey:  access.Endpoints{Socket: c.endpoints.Socket, Port: c.port.String()}.String(),
+		logging.PageKey: scheme + dialAddr(c.port) + server.PagePath,
 	}
 }
 

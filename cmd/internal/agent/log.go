@@ -10,7 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
@@ -82,8 +82,8 @@ func (f *asyncFormatter) Format(entry *logrus.Entry) ([]byte, error) {
 		annotated := *entry
 		annotated.Data = maps.Clone(entry.Data)
 		// The node counts the lines that its own log queue has dropped.
-		byNode, _ := entry.Data[logfield.LinesLost].(int)
-		annotated.Data[logfield.LinesLost] = dropped + int64(byNode)
+		byNode, _ := entry.Data[logging.LinesLostKey].(int)
+		annotated.Data[logging.LinesLostKey] = dropped + int64(byNode)
 		entry = &annotated
 	}
 	line, err := f.Formatter.Format(entry)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
 )
@@ -99,7 +99,7 @@ func (m *monitoringListener) moveTo(ctx context.Context, addr string) {
 	if previous != "" && previous != addr {
 		m.close() // The new address may have the same port.
 		m.addr = ""
-		m.log.WithField(logfield.Addr, previous).Info("stopped serving metrics and health checks")
+		m.log.WithField(logging.AddrKey, previous).Info("stopped serving metrics and health checks")
 	}
 	if addr == m.addr || m.open(ctx, addr) {
 		m.problems.Resolve(problem.MonitoringFailed)
@@ -121,7 +121,7 @@ func (m *monitoringListener) open(ctx context.Context, addr string) bool {
 		stop()
 		_ = listener.Close()
 	}
-	log := m.log.WithField(logfield.Addr, listener.Addr().String())
+	log := m.log.WithField(logging.AddrKey, listener.Addr().String())
 	log.Info("serving metrics and health checks without an API token")
 	go func() {
 		if err := m.serve(listener); err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -31,7 +31,7 @@ func warnOfIgnoredTTL(ctx context.Context, log logrus.FieldLogger, configured st
 		members = time.Duration(current().LeaseTTL)
 	}
 	if members.String() != configured {
-		problem.Log(log.WithField(logfield.TTL, members.String()), problem.Setup, ignoredTTLAdvice)
+		problem.Log(log.WithField(logging.TTLKey, members.String()), problem.Setup, ignoredTTLAdvice)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/dmutex/x/durable"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 func newInstallCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -26,13 +26,13 @@ func WriteToken(path, token string) error {
 }
 
 // ReadTokens reads the API tokens in a file, of which there is at least one. See
-// [apitoken.ParseList] for the format.
+// [access.ParseTokens] for the format.
 func ReadTokens(path string) ([]string, error) {
 	text, err := mtls.ReadPrivateFile(path)
 	if err != nil {
 		return nil, err
 	}
-	tokens, err := apitoken.ParseList(string(text))
+	tokens, err := access.ParseTokens(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

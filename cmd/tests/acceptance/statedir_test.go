@@ -23,7 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node/lab/testseed"
-	"github.com/treequorum/dmutex/transport/x/checksum"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 // The states of the checkpoint file.
@@ -231,7 +231,7 @@ func stateFaults() []stateFault {
 			s.editFile("h3", "checkpoint.json", func(text []byte) []byte {
 				text = bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
 				_, members, _ := bytes.Cut(text, []byte(","))
-				return checksum.Add(append([]byte("{"), members...))
+				return durable.AddChecksum(append([]byte("{"), members...))
 			})
 			return "h3"
 		}},

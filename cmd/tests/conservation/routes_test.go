@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 )
 
 // send makes a request such as "GET /healthz", or "POST acquire" for a call of the lock. The
@@ -105,7 +105,7 @@ func under(lease wire.LeaseResponse, sequence int) []string {
 func (o *op) secret() string { return "the-secret-of-" + o.name }
 
 func tokenFor(role, prefix string) string {
-	scope, _ := apitoken.NewScope(role, prefix)
+	scope, _ := access.NewScope(role, prefix)
 	return scope.Token("a-secret-of-a-test-for-" + role + prefix)
 }
 

@@ -93,7 +93,7 @@ func describeField(field *types.Var, tag string) string {
 // lists the plain numbers and times in the packages whose decisions must agree between nodes.
 func (s *survey) findConstants() {
 	word := regexp.MustCompile(`^\S+\s?$`)
-	unpromised := []string{"cmd/internal/cli", "cmd/internal/cli/option", "dmutex/x/logfield"} // Text for people.
+	unpromised := []string{"cmd/internal/cli", "cmd/internal/cli/option", "dmutex/x/logging"} // Text for people.
 	versionOrLimit := regexp.MustCompile(`^Max|([fF]ormat|Version)$`)
 	agreeing := regexp.MustCompile(`^(node/|quorum|dmutex/internal/job|dmutex/x/(period|wallclock))`)
 	for _, object := range s.info.Defs {

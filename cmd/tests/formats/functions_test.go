@@ -57,7 +57,7 @@ func pinnedFunctions() map[string]string {
 		"transport newDialer":                               local,
 		"transport/mtls clientSecret":                       "TestDerivationNeverChanges",
 		"transport/mtls deriveKey":                          "TestDerivationNeverChanges",
-		"transport/x/checksum prefix":                       pinned,
+		"transport/x/durable checksumPrefix":                pinned,
 	}
 }
 

@@ -119,7 +119,7 @@ func unreachedBounds() map[string]string {
 			node.MaxReportProblems problem.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
 			transport.MaxFrame transport.maxIdleBuffer transport.maxLen wire.MaxUnused`,
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers proxy.MaxMembers
-			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets apitoken.MaxTokens
+			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets access.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
 		"It takes many busy clients, so tests in package node fill it.": "node.maxWatchers node.maxRequestsPerLock",
 		"It holds only messages for the log.":                           "dmutex.maxFirstEvents diagnose.maxNotices",

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/treequorum/dmutex/dmutex/x/durable"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 // OS is the [Disk] of a real directory.

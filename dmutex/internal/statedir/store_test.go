@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/node/value"
-	"github.com/treequorum/dmutex/transport/x/checksum"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 // look opens the directory of the node a, and closes it again.
@@ -57,7 +57,7 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 // resealed returns a state file with one replacement and a correct checksum.
 func resealed(text []byte, old, with string) []byte {
 	_, rest, _ := bytes.Cut(bytes.Replace(text, []byte(old), []byte(with), 1), []byte(","))
-	return checksum.Add(append([]byte("{"), rest...))
+	return durable.AddChecksum(append([]byte("{"), rest...))
 }
 
 func TestDamagedOrForeignFileIsRefused(t *testing.T) {

@@ -4,6 +4,8 @@
 //
 // The check is a linearizability check by package porcupine: each operation must appear to take
 // effect at some instant between its call and its return.
+//
+// This package is not covered by the compatibility promise.
 package history
 
 import (

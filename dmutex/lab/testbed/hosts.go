@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/inputs"
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -53,8 +53,8 @@ func NewHosts[N Node](net *Network, seed uint64) *Hosts[N] {
 
 // Start calls start, which must start the named node with the given inputs. The previous node of
 // that name must have stopped.
-func (h *Hosts[N]) Start(name string, start func(inputs.Node) (N, error)) (N, error) {
-	in := inputs.Node{Seed: h.seed.Add(1), Crash: make(chan struct{})}
+func (h *Hosts[N]) Start(name string, start func(hidden.Inputs) (N, error)) (N, error) {
+	in := hidden.Inputs{Seed: h.seed.Add(1), Crash: make(chan struct{})}
 	if h.net != nil {
 		in.Transport = h.net.Join(name)
 		in.Now = h.now

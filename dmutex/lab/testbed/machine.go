@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/hidden"
-	"github.com/treequorum/dmutex/dmutex/internal/inputs"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -187,8 +186,8 @@ type Process struct {
 
 // Configure makes cfg, which is a *dmutex.Config, use the network, the clocks and the disk of this
 // process. A process runs one node.
-func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
-	in := inputs.Node{
+func (p *Process) Configure(cfg hidden.Owner[hidden.Inputs]) {
+	in := hidden.Inputs{
 		Now:      p.Now,
 		Wall:     p.wall,
 		Seed:     p.seed,
@@ -211,7 +210,7 @@ func (p *Process) Configure(cfg hidden.Owner[inputs.Node]) {
 	if !p.machine.RealDisk {
 		in.Disk = p.openDisk()
 	}
-	*hidden.Of(cfg) = in
+	hidden.Set(cfg, in)
 }
 
 func (p *Process) dialPeer(ctx context.Context, to netip.AddrPort) (net.Conn, error) {

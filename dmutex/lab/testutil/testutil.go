@@ -1,4 +1,6 @@
 // Package testutil holds the helpers that the tests of dmutex and of its subpackages share.
+//
+// This package is not covered by the compatibility promise.
 package testutil
 
 import (

@@ -16,7 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 )
 
 // Class says where a problem appears, and how it affects the health.
@@ -149,5 +149,5 @@ type Reporter interface {
 
 // Log logs an incident, which is a warning that has no duration and therefore no [Kind].
 func Log(log logrus.FieldLogger, code, message string) {
-	log.WithField(logfield.Reason, code).Warn(message)
+	log.WithField(logging.ReasonKey, code).Warn(message)
 }

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/x/checksum"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 // Cache maps "host:port" to the addresses that it last resolved to, the preferred one first. An
@@ -50,7 +50,7 @@ type file struct {
 // Decode parses the result of [Cache.Encode]. It returns nil if the text is damaged.
 func Decode(text []byte) Cache {
 	var f file
-	if !checksum.Valid(text) || json.Unmarshal(text, &f) != nil {
+	if !durable.HasValidChecksum(text) || json.Unmarshal(text, &f) != nil {
 		return nil
 	}
 	for addr, known := range f.Hosts {
@@ -65,7 +65,7 @@ func (c Cache) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return checksum.Add(text), nil
+	return durable.AddChecksum(text), nil
 }
 
 // Lookup resolves "host:port" to addresses, the preferred one first. It must return when its

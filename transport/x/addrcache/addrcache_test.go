@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/treequorum/dmutex/transport/x/checksum"
+	"github.com/treequorum/dmutex/transport/x/durable"
 )
 
 func TestOnlyAnUndamagedFileYieldsAddresses(t *testing.T) {
@@ -24,7 +24,7 @@ func TestOnlyAnUndamagedFileYieldsAddresses(t *testing.T) {
 		}
 	}
 	for _, hosts := range []string{`{"h1:1": ["x"]}`, `{"h1:1": [""]}`, `null`} {
-		if got := Decode(checksum.Add([]byte(`{"hosts": ` + hosts + `}`)))["h1:1"]; len(got) != 0 {
+		if got := Decode(durable.AddChecksum([]byte(`{"hosts": ` + hosts + `}`)))["h1:1"]; len(got) != 0 {
 			t.Errorf("%q: got %v, want no address", hosts, got)
 		}
 	}

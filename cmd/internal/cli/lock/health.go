@@ -12,7 +12,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/exit"
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
-	"github.com/treequorum/dmutex/cmd/internal/supervise/health"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
@@ -25,16 +24,16 @@ const minHealthInterval = 100 * time.Millisecond
 type healthOptions struct {
 	line    string
 	url     string
-	monitor health.Monitor // For a line, watch sets its Check.
+	monitor healthMonitor // For a line, watch sets its Check.
 }
 
 func (o *healthOptions) define(flags *pflag.FlagSet) {
 	flags.StringVar(&o.line, "health-cmd", "", "check CMD with this shell `LINE`; it must exit with 0")
 	flags.StringVar(&o.url, "health-url", "",
 		"check CMD with a GET request for this `URL`; the status must be 200 to 399")
-	flags.DurationVar(&o.monitor.Interval, "health-interval", health.DefaultInterval,
+	flags.DurationVar(&o.monitor.Interval, "health-interval", defaultHealthInterval,
 		"`TIME` between checks; it is also the time limit of each, and at least 100ms")
-	flags.IntVar(&o.monitor.Retries, "health-retries", health.DefaultRetries,
+	flags.IntVar(&o.monitor.Retries, "health-retries", defaultHealthRetries,
 		"stop CMD after `N` failures in a row; lock then exits with 72")
 	flags.DurationVar(&o.monitor.StartPeriod, "health-start-period", 0,
 		"`TIME` for CMD to start; failed checks do not count in this time, until one has passed")
@@ -100,7 +99,7 @@ func (r *invocation) watch(ctx context.Context, leases *leaseSet, env []string) 
 	<-ctx.Done()
 }
 
-// reportCheck implements [health.Monitor.Report].
+// reportCheck implements [healthMonitor.Report].
 func (r *invocation) reportCheck(failures int, err error) {
 	if err == nil {
 		r.service.SetProblem("")

@@ -135,10 +135,10 @@ func metricRows(t *testing.T) (rows [][]string) {
 	return rows
 }
 
-// logFieldRows describes the constants of package logfield by their comments.
+// logFieldRows describes the constants of package logging by their comments.
 func logFieldRows(t *testing.T) (rows [][]string) {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "../../../../dmutex/x/logfield/logfield.go", nil, parser.ParseComments)
+	file, err := parser.ParseFile(token.NewFileSet(), "../../../../dmutex/x/logging/keys.go", nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}

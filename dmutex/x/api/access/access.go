@@ -1,6 +1,6 @@
 // Package access has the rules that agents and their callers must apply in the same way: where the
-// API's socket is and who may use it, which IP addresses belong to this host, and how the files of
-// API tokens and CAs are read.
+// API's socket is and who may use it, which IP addresses belong to this host, what an API token
+// permits, and how the files of API tokens and CAs are read.
 //
 // This package is not covered by the compatibility promise.
 package access

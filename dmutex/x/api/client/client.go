@@ -23,7 +23,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/transport/x/mss"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 const maxResponseBytes = 64 << 20
@@ -108,7 +108,7 @@ func New(cfg Config) *Client {
 		cfg.Wall = time.Now
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = mss.Dial
+		cfg.Dial = sockets.Dial
 	}
 	if cfg.Lookup == nil {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP

@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -58,8 +58,8 @@ type History struct {
 	wentDown   sync.Map // The names of the members whose failure was recorded before quietUntil.
 	started    time.Time
 	timeline   timeline
-	self       string     // The name of the node.
-	node       proxy.Node // It is nil before Follow.
+	self       string       // The name of the node.
+	node       proxy.Target // It is nil before Follow.
 
 	mu       sync.Mutex
 	warnings list.List // of *entry, oldest first
@@ -201,7 +201,7 @@ func (h *History) LastHour() wire.History {
 
 // Follow makes the history record the events of a node, until the node stops. Call it once, right
 // after the start of the node. It returns dmutex.ErrClosed if the node has stopped.
-func (h *History) Follow(node proxy.Node) error {
+func (h *History) Follow(node proxy.Target) error {
 	h.node = node
 	h.begin(node.Name(), node.LeaseTTL())
 	node.Subscribe(h.record)
@@ -321,12 +321,12 @@ func (h *History) notice(e *status.Event) {
 // fieldsOf returns the fields that explain a warning.
 func fieldsOf(e *status.Event) logrus.Fields {
 	return logrus.Fields{
-		logfield.Reason:    e.Reason,
-		logfield.Error:     e.Err,
-		logfield.Diagnosis: e.Diagnosis,
-		logfield.Missing:   strings.Join(e.Missing, ", "),
-		logfield.Addr:      e.Addr,
-		logfield.Host:      e.Host,
+		logging.ReasonKey:    e.Reason,
+		logging.ErrorKey:     e.Err,
+		logging.DiagnosisKey: e.Diagnosis,
+		logging.MissingKey:   strings.Join(e.Missing, ", "),
+		logging.AddrKey:      e.Addr,
+		logging.HostKey:      e.Host,
 	}
 }
 
@@ -562,7 +562,7 @@ func (h *History) message(at time.Time, lock, text string, warning bool, fields 
 		text = lock + ": " + text
 	}
 	if warning {
-		code := fieldText(fields, logfield.Reason)
+		code := fieldText(fields, logging.ReasonKey)
 		h.add(entry{last: at, text: text, detail: details(fields), code: code, warning: true})
 	} else if lock == "" {
 		h.add(entry{last: at, text: text})
@@ -572,13 +572,13 @@ func (h *History) message(at time.Time, lock, text string, warning bool, fields 
 // details formats the fields that explain a warning.
 func details(fields logrus.Fields) string {
 	var text string
-	if err := cmp.Or(fieldText(fields, logfield.Error), fieldText(fields, logfield.Diagnosis)); err != "" {
+	if err := cmp.Or(fieldText(fields, logging.ErrorKey), fieldText(fields, logging.DiagnosisKey)); err != "" {
 		text = ": " + advice.TrimPrefixes(err)
 	}
 	var parts []string
 	for _, name := range []string{
-		logfield.Outcome, logfield.Host, logfield.Holder, logfield.Who, logfield.Missing, logfield.Addr,
-		logfield.From, logfield.File, logfield.Expires,
+		logging.OutcomeKey, logging.HostKey, logging.HolderKey, logging.WhoKey, logging.MissingKey, logging.AddrKey,
+		logging.FromKey, logging.FileKey, logging.ExpiresKey,
 	} {
 		if value := fieldText(fields, name); value != "" {
 			parts = append(parts, name+" "+value)
@@ -604,7 +604,7 @@ func (h *History) Levels() []logrus.Level { return logrus.AllLevels[:logrus.Info
 // the lines of the node, which arrive as events.
 func (h *History) Fire(e *logrus.Entry) error {
 	if e.Context == nil || e.Context.Value(nodeLogKey{}) == nil {
-		h.message(e.Time, fieldText(e.Data, logfield.Lock), e.Message, e.Level <= logrus.WarnLevel, e.Data)
+		h.message(e.Time, fieldText(e.Data, logging.LockKey), e.Message, e.Level <= logrus.WarnLevel, e.Data)
 	}
 	return nil
 }

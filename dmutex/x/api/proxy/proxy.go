@@ -1,5 +1,5 @@
 // Package proxy is the interface for programs that acquire locks on behalf of other processes, as
-// the dmutex agent does. Call [Of] to obtain a [Node].
+// the dmutex agent does. Call [Of] to obtain a [Target].
 //
 // The processes on whose behalf such a program locks may outlive the program. Their leases must
 // therefore survive its restart, and their deadlines must be readable in another process.
@@ -38,7 +38,7 @@ const (
 	MaxScans = 16
 )
 
-// WatchLinger is how long the node continues to watch a lock after [Node.AwaitHolders] has
+// WatchLinger is how long the node continues to watch a lock after [Target.AwaitHolders] has
 // returned, so that the next call finds the holders without asking the members again.
 const WatchLinger = 5 * time.Second
 
@@ -51,11 +51,12 @@ func Pace(ttl time.Duration) time.Duration { return min(ttl, time.Duration(node.
 // dmutex.ErrClosed.
 var ErrSuspended = errors.New("the lease was saved for the node's next process")
 
-// Of returns the Node of a *dmutex.Node.
-func Of(node hidden.Owner[Node]) Node { return *hidden.Of(node) }
+// Of returns the Target of a *dmutex.Node.
+func Of(node hidden.Owner[Target]) Target { return hidden.Get(node) }
 
-// Node acquires locks on behalf of other processes. Its methods are safe for concurrent use.
-type Node interface {
+// Target is the node behind a proxy. It acquires locks on behalf of other processes. Its methods are
+// safe for concurrent use.
+type Target interface {
 	// Lock blocks until it has acquired the lock or ctx ends. Its errors are those of
 	// dmutex.Mutex.Lock.
 	Lock(ctx context.Context, r Request) (Lease, error)
@@ -163,7 +164,7 @@ type Queries interface {
 	RequestStepDown(ctx context.Context, lock string, r status.UnlockRequest) error
 }
 
-// Request describes one call of [Node.Lock].
+// Request describes one call of [Target.Lock].
 type Request struct {
 	// Lock is the name of the lock.
 	Lock string
@@ -201,7 +202,7 @@ type Request struct {
 	// Ticket identifies the call across a restart. It is empty, or 1 to 128 bytes of text that are
 	// unique to the call. It is written to the state directory, so it must not be a secret.
 	//
-	// If the node suspends, a lease with a ticket ends with [ErrSuspended], and [Node.Claim]
+	// If the node suspends, a lease with a ticket ends with [ErrSuspended], and [Target.Claim]
 	// recovers it in the next process. A waiting call with a ticket ends with dmutex.ErrClosed. A
 	// call with the same ticket regains its place in the queue if it reaches the next process
 	// within a quarter of the [Pace] or half a second, whichever is longer.
@@ -234,7 +235,7 @@ type Lease interface {
 	// TTL returns the shorter of [Request.TTL] and the members' TTL.
 	TTL() time.Duration
 
-	// Deadline returns the reading of [Node.Clock] at which the lease expires if no member answers
+	// Deadline returns the reading of [Target.Clock] at which the lease expires if no member answers
 	// from now on.
 	Deadline() time.Duration
 
@@ -252,7 +253,7 @@ type Lease interface {
 	// End is Unlock with a description of the lease's end, for events, metrics and the members' logs.
 	End(ending Ending) error
 
-	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A
+	// SetNote stores a copy of note with the lease, for [Target.Unclaimed] in the next process. A
 	// note of more than [MaxNoteBytes] is discarded.
 	SetNote(note []byte)
 

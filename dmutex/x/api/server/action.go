@@ -9,7 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -33,10 +33,10 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 		unlock := status.UnlockRequest{LeaseID: request.LeaseID, By: request.Who}
 		forced, err := s.cfg.Node.ForceUnlock(ctx, name, unlock)
 		entry := s.audit(r, name, "ended", err, logrus.Fields{
-			logfield.LeaseID: request.LeaseID,
-			logfield.Who:     request.Who,
-			logfield.Holder:  forced.Node,
-			logfield.Host:    forced.Host,
+			logging.LeaseIDKey: request.LeaseID,
+			logging.WhoKey:     request.Who,
+			logging.HolderKey:  forced.Node,
+			logging.HostKey:    forced.Host,
 		})
 		problem.Log(entry, problem.ForcedUnlock, "an operator requested a forced unlock")
 		return forced, err
@@ -52,9 +52,9 @@ func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
 		err := s.cfg.Node.RequestStepDown(ctx, name,
 			status.UnlockRequest{LeaseID: request.LeaseID, By: request.Who, Successor: request.Successor})
 		s.audit(r, name, "delivered", err, logrus.Fields{
-			logfield.LeaseID:   request.LeaseID,
-			logfield.Who:       request.Who,
-			logfield.OtherHost: request.Successor,
+			logging.LeaseIDKey:   request.LeaseID,
+			logging.WhoKey:       request.Who,
+			logging.OtherHostKey: request.Successor,
 		}).Info("an operator requested a step-down")
 		return wire.StepDown{By: request.Who, Successor: request.Successor}, err
 	})(w, r, name)
@@ -69,8 +69,8 @@ func (s *Server) audit(r *http.Request, lock, success string, err error, fields 
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
 	return callerOf(r.Context()).addTo(s.cfg.Log).WithFields(fields).WithFields(logrus.Fields{
-		logfield.Audit:   true,
-		logfield.Lock:    lock,
-		logfield.Outcome: outcome,
+		logging.AuditKey:   true,
+		logging.LockKey:    lock,
+		logging.OutcomeKey: outcome,
 	})
 }

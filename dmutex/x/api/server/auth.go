@@ -15,8 +15,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -31,7 +31,7 @@ type tokenHash = [sha256.Size]byte
 
 // caller is what the user or the API token of a request permits. The zero value permits nothing.
 type caller struct {
-	apitoken.Scope
+	access.Scope
 
 	validity *validity // The lifetime of the token, or nil if no token is required.
 	hash     tokenHash // The hash of the token, or zero if no token is required.
@@ -56,10 +56,10 @@ type usedToken struct {
 type callerKey struct{}
 
 // unrestricted is the caller that has every permission.
-func unrestricted() caller { return caller{Scope: apitoken.Scope{Role: apitoken.Admin}} }
+func unrestricted() caller { return caller{Scope: access.Scope{Role: access.RoleAdmin}} }
 
 // isCurrent reports whether the caller has a token that is in the agent's list, or needs none.
-func (c caller) isCurrent() bool { return c.Role != apitoken.None && !c.retired }
+func (c caller) isCurrent() bool { return c.Role != access.RoleNone && !c.retired }
 
 // share returns the share of the agent's resources against which the caller's queries count.
 func (c caller) share() string {
@@ -73,11 +73,11 @@ func (c caller) share() string {
 func (c caller) authorize(to *route, name string) error {
 	ofLease := to.reach == oneLease || to.reach == oneValue
 	switch {
-	case to.role == apitoken.None:
+	case to.role == access.RoleNone:
 		return nil
 	case c.statusOnly:
 		return authorizeStatusOnly(to)
-	case c.Role == apitoken.None, c.retired && !ofLease:
+	case c.Role == access.RoleNone, c.retired && !ofLease:
 		return errUnauthorized()
 	case to.reach == oneLock, ofLease:
 		return c.require(to.role, name)
@@ -88,14 +88,14 @@ func (c caller) authorize(to *route, name string) error {
 }
 
 // require returns an error unless the caller has a role for the named lock.
-func (c caller) require(role apitoken.Role, name string) error {
+func (c caller) require(role access.Role, name string) error {
 	if c.Role < role || !c.Covers(name) {
 		return c.denied(role, fmt.Sprintf("for the lock %.255q", name))
 	}
 	return nil
 }
 
-func (c caller) denied(role apitoken.Role, where string) error {
+func (c caller) denied(role access.Role, where string) error {
 	if c.validity == nil && c.uid != "" {
 		return errNotAdministrator()
 	}
@@ -144,7 +144,7 @@ func (a *authenticator) setTokens(tokens []string) {
 	added := make(map[tokenHash]caller)
 	for _, token := range tokens {
 		hash := sha256.Sum256([]byte(token))
-		scope, _, _ := apitoken.Parse(token) // The scope of a malformed token permits nothing.
+		scope, _, _ := access.ParseToken(token) // The scope of a malformed token permits nothing.
 		c := caller{Scope: scope, hash: hash, validity: a.callers[hash].validity}
 		if c.validity == nil || !c.validity.reinstate() {
 			c.validity = newValidity()
@@ -171,7 +171,7 @@ func (a *authenticator) setTokens(tokens []string) {
 // unless one of the added tokens replaces it.
 func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
 	for _, c := range added {
-		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= apitoken.Lock {
+		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= access.RoleLock {
 			return a.clock() + retirementTime
 		}
 	}
@@ -198,7 +198,7 @@ func (a *authenticator) restore(token usedToken, lock string) caller {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, known := a.callers[hash]; !known && len(a.callers) > 0 {
-		scope := apitoken.Scope{Role: apitoken.Lock, Prefix: lock[:token.PrefixBytes]}
+		scope := access.Scope{Role: access.RoleLock, Prefix: lock[:token.PrefixBytes]}
 		c := caller{Scope: scope, hash: hash, validity: newValidity(), retired: true}
 		c.validity.endAt(cmp.Or(token.Until, a.revocationTime(c, a.callers)), a.clock())
 		a.callers[hash] = c
@@ -232,11 +232,11 @@ func (a *authenticator) identify(r *http.Request) caller {
 // permissionsOf chooses between the token of a request and the user of its connection.
 func (a *authenticator) permissionsOf(user caller, r *http.Request) caller {
 	switch {
-	case user.Role == apitoken.Admin && r.Header["Authorization"] == nil:
+	case user.Role == access.RoleAdmin && r.Header["Authorization"] == nil:
 		return user
 	case a.requiresToken(), mountOf(r.Context()) != nil:
 		return a.identifyToken(hashOf(r))
-	case user.Role != apitoken.None:
+	case user.Role != access.RoleNone:
 		return user
 	case a.hasSocket.Load():
 		return statusOnlyCaller()
@@ -308,7 +308,7 @@ func (a *authenticator) logRefusal(from caller) {
 	}
 	a.mu.Unlock()
 	if due {
-		log := from.addTo(a.log).WithField(logfield.Requests, count)
+		log := from.addTo(a.log).WithField(logging.RequestsKey, count)
 		problem.Log(log, problem.Unauthorized, "the API refused requests without a valid API token or permission")
 	}
 }

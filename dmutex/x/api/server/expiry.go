@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -229,11 +229,11 @@ func (l *lease) check(exited int) {
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
 		l.server.cfg.Log.WithFields(logrus.Fields{
-			logfield.Lock:      l.name,
-			logfield.Host:      held.Host(),
-			logfield.Reason:    reason,
-			logfield.RequestID: held.RequestID(),
-			logfield.LeaseID:   held.ID(),
+			logging.LockKey:      l.name,
+			logging.HostKey:      held.Host(),
+			logging.ReasonKey:    reason,
+			logging.RequestIDKey: held.RequestID(),
+			logging.LeaseIDKey:   held.ID(),
 		}).Info("lease ended without a release")
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 )
 
 func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
@@ -49,7 +49,7 @@ func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
 		holder := info.Lock.Holders[0]
 		s.processes.kill(callerPID, guardPID, groupPID)
 		sleep(testTTL)
-		if got := s.log.LastEntry().Data; got[logfield.RequestID] != holder.RequestID || got[logfield.LeaseID] != holder.LeaseID {
+		if got := s.log.LastEntry().Data; got[logging.RequestIDKey] != holder.RequestID || got[logging.LeaseIDKey] != holder.LeaseID {
 			t.Errorf("got the fields %v, want the request %s and the lease %s", got, holder.RequestID, holder.LeaseID)
 		}
 	})

@@ -30,7 +30,7 @@ const (
 
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
 type fakeNode struct {
-	proxy.Node // It is nil, so the methods for values and jobs panic.
+	proxy.Target // It is nil, so the methods for values and jobs panic.
 
 	notReady error
 	forceErr error

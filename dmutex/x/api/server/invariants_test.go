@@ -100,19 +100,19 @@ func (s *site) delay(ctx context.Context, method string) error {
 // checkedLocks and checkedLease lie between the server and its node. They check each unlock, and
 // add the delays of a script.
 type checkedLocks struct {
-	proxy.Node
+	proxy.Target
 
 	site *site
 }
 
 func (n checkedLocks) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
-	held, err := n.Node.Lock(ctx, r)
+	held, err := n.Target.Lock(ctx, r)
 	_ = n.site.delay(context.WithoutCancel(ctx), "Lock") // The context never ends.
 	return checkedLease{held, n.site}, err
 }
 
 func (n checkedLocks) Claim(ctx context.Context, lock, ticket string) (proxy.Lease, error) {
-	held, err := n.Node.Claim(ctx, lock, ticket)
+	held, err := n.Target.Claim(ctx, lock, ticket)
 	return checkedLease{held, n.site}, err
 }
 
@@ -120,12 +120,12 @@ func (n checkedLocks) AwaitHolders(ctx context.Context, lock string, wait time.D
 	if err := n.site.delay(ctx, "AwaitHolders"); err != nil {
 		return nil, err
 	}
-	return n.Node.AwaitHolders(ctx, lock, wait, done)
+	return n.Target.AwaitHolders(ctx, lock, wait, done)
 }
 
 func (n checkedLocks) Suspend() error {
 	_ = n.site.delay(context.Background(), "Suspend") // The context never ends.
-	return n.Node.Suspend()
+	return n.Target.Suspend()
 }
 
 type checkedLease struct {

@@ -10,10 +10,10 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -48,7 +48,7 @@ func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, reque
 	response, err := held.BeginJob(ctx, *request)
 	if err == nil && !response.Run {
 		s.logJob(ctx, name, held).Info("the job was " + response.Reason())
-	} else if callerOf(ctx).Role != apitoken.Admin { // An attempt without a result also uses up the job.
+	} else if callerOf(ctx).Role != access.RoleAdmin { // An attempt without a result also uses up the job.
 		logWrite(s.logJob(ctx, name, held), "an attempt of the job has begun", err)
 	}
 	return response, err
@@ -75,9 +75,9 @@ func logWrite(log logrus.FieldLogger, change string, err error) {
 
 func (s *Server) logJob(ctx context.Context, name string, held proxy.Lease) *logrus.Entry {
 	return callerOf(ctx).addTo(s.cfg.Log).WithFields(logrus.Fields{
-		logfield.Lock:    name,
-		logfield.Host:    held.Host(),
-		logfield.LeaseID: held.ID(),
+		logging.LockKey:    name,
+		logging.HostKey:    held.Host(),
+		logging.LeaseIDKey: held.ID(),
 	})
 }
 
@@ -106,7 +106,7 @@ func (s *Server) readJobs(ctx context.Context, query url.Values) ([]status.Job, 
 	if !query.Has("name") {
 		return s.cfg.Node.ListJobs(ctx, "")
 	}
-	if err := callerOf(ctx).require(apitoken.Read, query.Get("name")); err != nil {
+	if err := callerOf(ctx).require(access.RoleRead, query.Get("name")); err != nil {
 		return nil, err
 	}
 	job, err := s.cfg.Node.Job(ctx, query.Get("name"))

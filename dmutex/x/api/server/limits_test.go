@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -148,7 +148,7 @@ func TestRefusalWarnsInTheLogAndInTheStatus(t *testing.T) {
 				t.Fatalf("got %v, want a refusal", err)
 			}
 		}
-		if all := lines.AllEntries(); len(all) != 1 || all[0].Data[logfield.Reason] != problem.CallerRefused {
+		if all := lines.AllEntries(); len(all) != 1 || all[0].Data[logging.ReasonKey] != problem.CallerRefused {
 			t.Errorf("got the lines %v, want one about the refusal", all)
 		}
 		if got := node.Status().Warnings; len(got) != 1 || got[0].Code != problem.Overloaded || strings.Contains(got[0].String(), "hidden") {

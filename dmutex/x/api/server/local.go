@@ -9,8 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 )
 
 // This file has the permissions of callers without an API token. The mode of the API's socket
@@ -28,15 +27,15 @@ func userOf(socket net.Conn) caller {
 	if !ok {
 		return caller{}
 	}
-	user := caller{Scope: apitoken.Scope{Role: apitoken.Lock}, uid: strconv.Itoa(local.UID)}
+	user := caller{Scope: access.Scope{Role: access.RoleLock}, uid: strconv.Itoa(local.UID)}
 	if local.UID == 0 || local.UID == os.Geteuid() {
-		user.Role = apitoken.Admin
+		user.Role = access.RoleAdmin
 	}
 	return user
 }
 
 func statusOnlyCaller() caller {
-	return caller{Scope: apitoken.Scope{Role: apitoken.Read}, statusOnly: true}
+	return caller{Scope: access.Scope{Role: access.RoleRead}, statusOnly: true}
 }
 
 // authorizeStatusOnly permits the metrics, and what the status page needs. It refuses each route
@@ -44,7 +43,7 @@ func statusOnlyCaller() caller {
 func authorizeStatusOnly(to *route) error {
 	switch to.path {
 	case "/v1/cluster", "/v1/status", "/v1/jobs", "/v1/events", metricsPath:
-		if to.role == apitoken.Read {
+		if to.role == access.RoleRead {
 			return nil
 		}
 	}
@@ -59,7 +58,7 @@ func errNotAdministrator() error {
 // addTo adds the caller's user, or else its address, to a log.
 func (c caller) addTo(log logrus.FieldLogger) logrus.FieldLogger {
 	if c.uid != "" {
-		return log.WithField(logfield.UID, c.uid)
+		return log.WithField(logging.UIDKey, c.uid)
 	}
-	return log.WithField(logfield.From, c.addr)
+	return log.WithField(logging.FromKey, c.addr)
 }

@@ -21,8 +21,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -110,17 +109,17 @@ func TestRolesOnTheSocket(t *testing.T) {
 			listed []string
 			uid    int
 			header []string
-			want   apitoken.Role
+			want   access.Role
 		}{
-			{nil, 0, nil, apitoken.Admin},
-			{nil, os.Geteuid(), nil, apitoken.Admin},
-			{nil, memberUID, nil, apitoken.Lock},
-			{nil, memberUID, []string{"Authorization", "Bearer " + testToken}, apitoken.Lock},
-			{[]string{reader}, 0, nil, apitoken.Admin},
-			{[]string{reader}, 0, []string{"Authorization", "Bearer " + reader}, apitoken.Read},
-			{[]string{reader}, 0, []string{"Authorization", "Bearer wrong"}, apitoken.None},
-			{[]string{reader}, memberUID, nil, apitoken.None},
-			{[]string{reader}, memberUID, []string{"Authorization", "Bearer " + reader}, apitoken.Read},
+			{nil, 0, nil, access.RoleAdmin},
+			{nil, os.Geteuid(), nil, access.RoleAdmin},
+			{nil, memberUID, nil, access.RoleLock},
+			{nil, memberUID, []string{"Authorization", "Bearer " + testToken}, access.RoleLock},
+			{[]string{reader}, 0, nil, access.RoleAdmin},
+			{[]string{reader}, 0, []string{"Authorization", "Bearer " + reader}, access.RoleRead},
+			{[]string{reader}, 0, []string{"Authorization", "Bearer wrong"}, access.RoleNone},
+			{[]string{reader}, memberUID, nil, access.RoleNone},
+			{[]string{reader}, memberUID, []string{"Authorization", "Bearer " + reader}, access.RoleRead},
 		} {
 			s.server.SetTokens(test.listed...)
 			for _, to := range s.server.routes {
@@ -153,7 +152,7 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 		}
 		for message, uid := range map[string]int{"has begun": memberUID, "the job succeeded": memberUID, "is due again": memberUID, "forced unlock": 0} {
 			if !slices.ContainsFunc(s.log.AllEntries(), func(e *logrus.Entry) bool {
-				return strings.Contains(e.Message, message) && e.Data[logfield.UID] == fmt.Sprint(uid)
+				return strings.Contains(e.Message, message) && e.Data[logging.UIDKey] == fmt.Sprint(uid)
 			}) {
 				t.Errorf("no line has %q and the user %d", message, uid)
 			}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 )
 
 // The monitoring listener serves four routes of the API to anyone who can reach it. It has its own
@@ -23,7 +23,7 @@ const (
 )
 
 // monitoringConns returns the limit on the connections of the monitoring listener. They use at most
-// a quarter of the file descriptors that package fdlimit keeps in reserve.
+// a quarter of the file descriptors that package sockets keeps in reserve.
 func (s *Server) monitoringConns() int { return max(2, min(maxMonitoringConns, s.cfg.MaxConns()/8)) }
 
 // ServeMonitoring serves /metrics, /healthz, /readyz and /leaderz without TLS and without a token.
@@ -71,7 +71,7 @@ func (m *monitoring) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.serveMetrics(w, r)
 	default:
 		// The role reveals the reason of /readyz. The metrics name the members anyway.
-		to.serve(w, caller{Scope: apitoken.Scope{Role: apitoken.Read}}.attach(r), "")
+		to.serve(w, caller{Scope: access.Scope{Role: access.RoleRead}}.attach(r), "")
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 )
 
 // permissions is the expected access to each route. A new route fails the tests until it is listed
@@ -60,8 +60,8 @@ func permissions() map[string]string {
 
 // tokensOf returns one token for each role, lowest first.
 func tokensOf(prefix, secret string) (tokens []string) {
-	for _, role := range apitoken.RoleNames() {
-		scope, _ := apitoken.NewScope(role, prefix)
+	for _, role := range access.RoleNames() {
+		scope, _ := access.NewScope(role, prefix)
 		tokens = append(tokens, scope.Token("a-secret-of-a-test-"+role+secret))
 	}
 	return tokens
@@ -137,11 +137,11 @@ func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
 
 func TestRoutesAndOpenAPIHaveTheExpectedRoles(t *testing.T) {
 	want, served, documented := map[string]string{}, map[string]string{}, map[string]string{}
-	for request, access := range permissions() {
+	for request, allowed := range permissions() {
 		if !strings.Contains(request, "?") {
-			want[request] = apitoken.RoleNames()[strings.Index(access, "Y")]
+			want[request] = access.RoleNames()[strings.Index(allowed, "Y")]
 		}
-		if strings.HasSuffix(access, "Y") {
+		if strings.HasSuffix(allowed, "Y") {
 			want[request] = "none"
 		}
 	}
@@ -255,7 +255,7 @@ func TestLeaseOfALimitedTokenSurvivesRotationsAndARestart(t *testing.T) {
 		s.restart()
 		for round := range 3 { // Each round replaces as many tokens as an agent can have.
 			var tokens []string
-			for i := range apitoken.MaxTokens {
+			for i := range access.MaxTokens {
 				tokens = append(tokens, tokensOf("x", fmt.Sprint(round, "-", i))[1])
 			}
 			s.server.SetTokens(tokens...)

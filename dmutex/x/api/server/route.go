@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/ui"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 // route is one operation of the API, and the permission that it needs.
 type route struct {
 	method, path string
-	role         apitoken.Role
+	role         access.Role
 	reach        reach
 	serve        handler
 }
@@ -50,32 +50,32 @@ const (
 func (s *Server) newRoutes() []route {
 	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
 	return []route{
-		{post, acquirePattern, apitoken.Lock, oneLease, s.serveAcquire},
-		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(validateRenew, s.renew)},
-		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(validateWatch, s.watch)},
-		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(validateRelease, s.release)},
-		{post, lockPattern + "/confirm", apitoken.Lock, oneLease, s.serveConfirm},
-		{post, lockPattern + "/begin", apitoken.Lock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
-		{post, lockPattern + "/finish", apitoken.Lock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
-		{post, lockPattern + "/forget", apitoken.Lock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
-		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.pools.actions.serve(s.force)},
-		{post, lockPattern + "/step-down", apitoken.Admin, oneLock, s.pools.actions.serve(s.stepDown)},
-		{put, lockPattern + "/value", apitoken.Lock, oneValue, s.putValue},
-		{get, lockPattern + "/value", apitoken.Read, oneValue, s.getValue},
-		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
-		{get, lockPattern, apitoken.Read, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
-		{get, "/v1/values", apitoken.Read, listing, s.pools.scans.serve(serveScan(s.listValues))},
-		{get, "/v1/jobs", apitoken.Read, listing, s.pools.inspections.serve(serveScan(s.listJobs))},
-		{get, "/v1/cluster", apitoken.Read, listing, s.serveCluster},
-		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},
-		{post, "/v1/init", apitoken.Admin, allLocks, s.pools.actions.serve(withBody(validateNothing, s.found))},
-		{get, "/v1/events", apitoken.Read, allLocks, serveJSON(s.getHistory)},
-		{get, metricsPath, apitoken.Read, allLocks, s.metrics},
-		{get, healthPath, apitoken.None, noLocks, s.health},
-		{get, readyPath, apitoken.None, noLocks, s.ready},
-		{get, leaderPath, apitoken.None, noLocks, s.leader},
-		{get, ui.Path, apitoken.None, noLocks, unnamed(ui.Handler())},
-		{get, rootPath, apitoken.None, noLocks, unnamed(http.HandlerFunc(ui.Redirect))},
+		{post, acquirePattern, access.RoleLock, oneLease, s.serveAcquire},
+		{post, lockPattern + "/renew", access.RoleLock, oneLease, withBody(validateRenew, s.renew)},
+		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.watch)},
+		{post, lockPattern + "/release", access.RoleLock, oneLease, withBody(validateRelease, s.release)},
+		{post, lockPattern + "/confirm", access.RoleLock, oneLease, s.serveConfirm},
+		{post, lockPattern + "/begin", access.RoleLock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
+		{post, lockPattern + "/finish", access.RoleLock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
+		{post, lockPattern + "/forget", access.RoleLock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
+		{post, lockPattern + "/force", access.RoleAdmin, oneLock, s.pools.actions.serve(s.force)},
+		{post, lockPattern + "/step-down", access.RoleAdmin, oneLock, s.pools.actions.serve(s.stepDown)},
+		{put, lockPattern + "/value", access.RoleLock, oneValue, s.putValue},
+		{get, lockPattern + "/value", access.RoleRead, oneValue, s.getValue},
+		{get, lockPattern + "/holders", access.RoleRead, oneLock, s.getHolders},
+		{get, lockPattern, access.RoleRead, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
+		{get, "/v1/values", access.RoleRead, listing, s.pools.scans.serve(serveScan(s.listValues))},
+		{get, "/v1/jobs", access.RoleRead, listing, s.pools.inspections.serve(serveScan(s.listJobs))},
+		{get, "/v1/cluster", access.RoleRead, listing, s.serveCluster},
+		{get, "/v1/status", access.RoleRead, noLocks, serveJSON(s.getStatus)},
+		{post, "/v1/init", access.RoleAdmin, allLocks, s.pools.actions.serve(withBody(validateNothing, s.found))},
+		{get, "/v1/events", access.RoleRead, allLocks, serveJSON(s.getHistory)},
+		{get, metricsPath, access.RoleRead, allLocks, s.metrics},
+		{get, healthPath, access.RoleNone, noLocks, s.health},
+		{get, readyPath, access.RoleNone, noLocks, s.ready},
+		{get, leaderPath, access.RoleNone, noLocks, s.leader},
+		{get, ui.Path, access.RoleNone, noLocks, unnamed(ui.Handler())},
+		{get, rootPath, access.RoleNone, noLocks, unnamed(http.HandlerFunc(ui.Redirect))},
 	}
 }
 
@@ -95,7 +95,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 		s.auth.refuse(w, r, err)
 		return
 	}
-	if to.role != apitoken.None && from.Role != apitoken.None && !from.statusOnly {
+	if to.role != access.RoleNone && from.Role != access.RoleNone && !from.statusOnly {
 		authenticateConn(w, r, from.Prefix)
 	}
 	if to.reach == oneLease || to.reach == oneValue {

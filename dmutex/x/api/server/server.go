@@ -18,7 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/ui"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/transport/x/fdlimit"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 const (
@@ -45,7 +45,7 @@ func isProbe(path string) bool { return path == healthPath || path == readyPath 
 // Config configures a [Server]. Node, Clock and Log are required.
 type Config struct {
 	// Node acquires the locks, and answers the queries.
-	Node proxy.Node
+	Node proxy.Target
 	// Drift is the cluster's dmutex.Config.MaxClockDrift.
 	Drift float64
 	// Clock reads the clock on which proxy.Lease.Deadline is measured.
@@ -111,7 +111,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, MaxLeases)
 	if cfg.MaxConns == nil {
-		cfg.MaxConns = fdlimit.API
+		cfg.MaxConns = sockets.MaxAPI
 	}
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log, clock: cfg.Clock}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log, cfg.Node)

@@ -113,7 +113,7 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 }
 
 // FollowNode stops the server with a node that its program closes. It replaces ProbeNode and
-// Shutdown, and has the arguments that proxy.Node.Go passes. While the node closes, the server asks
+// Shutdown, and has the arguments that proxy.Target.Go passes. While the node closes, the server asks
 // the holders to finish, and renews their leases for as long as the node does.
 func (s *Server) FollowNode(closing, stopped <-chan struct{}) {
 	const responseTime = 750 * time.Millisecond // The node waits a second for this function.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -94,7 +94,7 @@ func (s *Server) serveCluster(w http.ResponseWriter, r *http.Request, name strin
 func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (status.Cluster, error) {
 	limit, err := parseLimit(query)
 	if lock := query.Get("lock"); err == nil && lock != "" {
-		err = callerOf(ctx).require(apitoken.Read, lock)
+		err = callerOf(ctx).require(access.RoleRead, lock)
 	}
 	if err != nil {
 		return status.Cluster{}, err

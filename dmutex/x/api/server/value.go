@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 )
 
 // This file implements the calls that read and write the value of a lock.
@@ -40,7 +40,7 @@ func validateWrite(r *wire.WriteRequest) error {
 func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 	from := callerOf(r.Context())
 	peeks := r.Header[wire.SecretHeader] == nil && r.Header[wire.SequenceHeader] == nil
-	denied := from.require(apitoken.Lock, name)
+	denied := from.require(access.RoleLock, name)
 	switch {
 	case r.URL.RawQuery != "":
 		writeError(w, badRequest("this call takes no query: "+

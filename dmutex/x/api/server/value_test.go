@@ -18,10 +18,10 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/apitoken"
 )
 
 // wantValue checks the result of a call that returns a value.
@@ -79,7 +79,7 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 			{"b/", "b/06", "", names[60:70]},
 			{"b/", "c", "", nil},
 		} {
-			scope, _ := apitoken.NewScope("read", test.token)
+			scope, _ := access.NewScope("read", test.token)
 			ctx := (&caller{Scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
 			var got []string
 			for query := (url.Values{"prefix": {test.prefix}, "limit": {test.limit}}); ; {

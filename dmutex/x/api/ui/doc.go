@@ -5,4 +5,6 @@
 //
 // The files contain no secrets, so they are served without the API token. The page asks the user
 // for the token that it needs to fetch the data, and keeps it in the session storage of its tab.
+//
+// This package is not covered by the compatibility promise.
 package ui

@@ -1,4 +1,4 @@
-package apitoken
+package access
 
 import (
 	"fmt"
@@ -10,13 +10,13 @@ const secret = "0123456789abcdef"
 
 func TestTokenStatesItsScope(t *testing.T) {
 	for token, want := range map[string]Scope{
-		secret:                                 {Admin, ""},
-		"read:*:" + secret:                     {Read, ""},
-		"lock:%2A:" + secret:                   {Lock, "*"},
-		"lock:billing/:" + secret:              {Lock, "billing/"},
-		"admin:a%3Ab%20%2B%25%C3%BC:" + secret: {Admin, "a:b +%ü"},
+		secret:                                 {RoleAdmin, ""},
+		"read:*:" + secret:                     {RoleRead, ""},
+		"lock:%2A:" + secret:                   {RoleLock, "*"},
+		"lock:billing/:" + secret:              {RoleLock, "billing/"},
+		"admin:a%3Ab%20%2B%25%C3%BC:" + secret: {RoleAdmin, "a:b +%ü"},
 	} {
-		if got, _, err := Parse(token); got != want || err != nil || want.Token(secret) != token {
+		if got, _, err := ParseToken(token); got != want || err != nil || want.Token(secret) != token {
 			t.Errorf("%s: got %v, %v, and back %s; want %v", token, got, err, want.Token(secret), want)
 		}
 	}
@@ -26,7 +26,7 @@ func TestTokenStatesItsScope(t *testing.T) {
 func TestTokenThatIsCutBeforeItsSecretIsInvalid(t *testing.T) {
 	const beginning = "admin:customers/invoices/:"
 	for n := range len(beginning) + 1 {
-		if scope, _, err := Parse(beginning[:n]); err == nil {
+		if scope, _, err := ParseToken(beginning[:n]); err == nil {
 			t.Errorf("%q is a valid token with the scope %v", beginning[:n], scope)
 		}
 	}
@@ -49,7 +49,7 @@ func TestInvalidListsAreExplainedWithoutTheSecret(t *testing.T) {
 		secret + "\n\nread:*:" + secret: "line 3: an earlier API token has the same secret",
 		many.String():                   "257 API tokens",
 	} {
-		if _, err := ParseList(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
+		if _, err := ParseTokens(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
 			t.Errorf("%.50q: got %v, want an error about %q", text, err, want)
 		}
 	}

@@ -1,5 +1,5 @@
 //go:build !unix
 
-package fdlimit
+package sockets
 
 func openFiles() int { return unlimited }

@@ -7,8 +7,6 @@ import (
 
 	"github.com/sirupsen/logrus"
 	"github.com/sirupsen/logrus/hooks/test"
-
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
 )
 
 func TestNextLineReportsHowManyLinesWereDropped(t *testing.T) {
@@ -28,7 +26,7 @@ func TestNextLineReportsHowManyLinesWereDropped(t *testing.T) {
 		for _, want := range []any{excess, nil} {
 			log()
 			synctest.Wait()
-			if got := lines.LastEntry().Data[logfield.LinesLost]; got != want {
+			if got := lines.LastEntry().Data[LinesLostKey]; got != want {
 				t.Errorf("the line reports %v dropped lines, want %v", got, want)
 			}
 		}

@@ -1,16 +1,4 @@
-// Package apitoken defines the tokens of the agent's HTTP API. A token states what it permits, in
-// one of three forms:
-//
-//	SECRET                the role admin, for all locks
-//	ROLE:*:SECRET         a role, for all locks
-//	ROLE:PREFIX:SECRET    a role, for the locks whose names begin with PREFIX
-//
-// PREFIX is percent-encoded. An agent compares the whole token with those in its list, so a caller
-// that edits the role or the prefix has an unknown token. No form has exactly two parts, so a token
-// that is cut off before its secret is invalid.
-//
-// This package is not covered by the compatibility promise of package dmutex.
-package apitoken
+package access
 
 import (
 	"errors"
@@ -20,10 +8,19 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
+
+// An API token states what it permits, in one of three forms:
+//
+//	SECRET                the role admin, for all locks
+//	ROLE:*:SECRET         a role, for all locks
+//	ROLE:PREFIX:SECRET    a role, for the locks whose names begin with PREFIX
+//
+// PREFIX is percent-encoded. An agent compares the whole token with those in its list, so a caller
+// that edits the role or the prefix has an unknown token. No form has exactly two parts, so a token
+// that is cut off before its secret is invalid.
 
 // MaxTokens is the number of tokens that an agent accepts at the same time.
 const MaxTokens = 256
@@ -42,10 +39,10 @@ type Role int
 
 // These are the roles.
 const (
-	None  Role = iota // The role of a caller without a valid token.
-	Read              // The role that can read the status, locks, values, jobs and metrics.
-	Lock              // The role that can also acquire locks, and write values and job records.
-	Admin             // The role that can also end the leases of other callers.
+	RoleNone  Role = iota // The role of a caller without a valid token.
+	RoleRead              // The role that can read the status, locks, values, jobs and metrics.
+	RoleLock              // The role that can also acquire locks, and write values and job records.
+	RoleAdmin             // The role that can also end the leases of other callers.
 )
 
 // RoleNames returns the names of the roles that a token can have, lowest first.
@@ -66,7 +63,7 @@ type Scope struct {
 func NewScope(role, prefix string) (Scope, error) {
 	scope := Scope{Role: Role(slices.Index(RoleNames(), role) + 1), Prefix: prefix}
 	switch {
-	case scope.Role == None:
+	case scope.Role == RoleNone:
 		return Scope{}, errors.New("the role must be read, lock or admin")
 	case proxy.CheckName("prefix", prefix, 0, proxy.MaxNameBytes) != nil:
 		return Scope{}, fmt.Errorf(
@@ -85,15 +82,15 @@ func (s Scope) Token(secret string) string {
 	case s.Prefix != "":
 		readable := strings.NewReplacer("%2F", "/", "+", "%20")
 		return s.Role.String() + ":" + readable.Replace(url.QueryEscape(s.Prefix)) + ":" + secret
-	case s.Role != Admin:
+	case s.Role != RoleAdmin:
 		return s.Role.String() + ":" + allLocks + ":" + secret
 	}
 	return secret
 }
 
-// Parse returns the scope and the secret of a token. It fails if the token is malformed, is short
+// ParseToken returns the scope and the secret of a token. It fails if the token is malformed, is short
 // enough to guess, or cannot be sent in an HTTP header. The error does not quote the token.
-func Parse(token string) (scope Scope, secret string, err error) {
+func ParseToken(token string) (scope Scope, secret string, err error) {
 	const remedy = "create an API token with dmutex keygen"
 	if i := strings.IndexFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }); i >= 0 {
 		return Scope{}, "", fmt.Errorf("character %d of the API token is not printable ASCII: %s", i+1, remedy)
@@ -118,7 +115,7 @@ func Parse(token string) (scope Scope, secret string, err error) {
 func parseScope(parts []string) (Scope, error) {
 	switch len(parts) {
 	case 0:
-		return Scope{Role: Admin}, nil
+		return Scope{Role: RoleAdmin}, nil
 	case 1:
 		return Scope{}, errors.New("it has only one colon")
 	case 2:
@@ -134,15 +131,15 @@ func parseScope(parts []string) (Scope, error) {
 	return Scope{}, errors.New("it has too many colons; write a colon in the prefix as %3A")
 }
 
-// ParseList returns the tokens in a text, one on each line. It ignores empty lines and lines that
+// ParseTokens returns the tokens in a text, one on each line. It ignores empty lines and lines that
 // start with #. The list must have 1 to [MaxTokens] tokens.
-func ParseList(text string) ([]string, error) {
-	return collect("line", access.TokenLines(text))
+func ParseTokens(text string) ([]string, error) {
+	return collectTokens("line", TokenLines(text))
 }
 
-// CheckList returns an error unless the tokens meet the conditions of [ParseList].
-func CheckList(tokens []string) error {
-	_, err := collect("token", func(yield func(int, string) bool) {
+// CheckTokens returns an error unless the tokens meet the conditions of [ParseTokens].
+func CheckTokens(tokens []string) error {
+	_, err := collectTokens("token", func(yield func(int, string) bool) {
 		for i, token := range tokens {
 			if !yield(i+1, token) {
 				return
@@ -152,12 +149,12 @@ func CheckList(tokens []string) error {
 	return err
 }
 
-// collect validates numbered tokens. An error names its token by the unit and the number.
-func collect(unit string, numbered iter.Seq2[int, string]) ([]string, error) {
+// collectTokens validates numbered tokens. An error names its token by the unit and the number.
+func collectTokens(unit string, numbered iter.Seq2[int, string]) ([]string, error) {
 	var tokens []string
 	scopes := make(map[string]Scope) // The key is the secret.
 	for number, token := range numbered {
-		scope, secret, err := Parse(token)
+		scope, secret, err := ParseToken(token)
 		if err != nil {
 			return nil, fmt.Errorf("%s %d: %w", unit, number, err)
 		}

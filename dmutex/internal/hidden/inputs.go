@@ -1,7 +1,4 @@
-// Package inputs lists what a node takes from its machine: the clocks, the network, the disk and
-// randomness. A simulated machine supplies its own. The package is internal so that no program can
-// crash its node or replace its clock by accident.
-package inputs
+package hidden
 
 import (
 	"context"
@@ -18,9 +15,10 @@ import (
 	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
-// Node holds the inputs of a node. A zero field selects the input of the real machine. It is the
-// hidden field of a dmutex.Config.
-type Node struct {
+// Inputs lists what a node takes from its machine: the clocks, the network, the disk and
+// randomness. It is the hidden field of a dmutex.Config, in which a simulated machine supplies its
+// own inputs. A zero field selects the input of the real machine.
+type Inputs struct {
 	// Now reads the clock on which leases expire.
 	Now func() time.Duration
 	// Wall reads the wall clock.
@@ -50,7 +48,7 @@ type Node struct {
 }
 
 // WithDefaults returns a copy in which each zero field has the input of the real machine.
-func (in Node) WithDefaults() Node {
+func (in Inputs) WithDefaults() Inputs {
 	if in.Now == nil {
 		in.Now = leaseclock.Now
 	}

@@ -1,4 +1,4 @@
-package health
+package lock
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func TestMonitor(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				script := strings.NewReader(test.script)
-				m := Monitor{Interval: 10 * time.Second, Retries: 3, StartPeriod: test.startPeriod, Report: func(int, error) {}}
+				m := healthMonitor{Interval: 10 * time.Second, Retries: 3, StartPeriod: test.startPeriod, Report: func(int, error) {}}
 				m.Check = func(ctx context.Context) error {
 					switch step, _ := script.ReadByte(); step {
 					case 'f':
@@ -92,7 +92,7 @@ func TestURLCheck(t *testing.T) {
 		"/missing": "HTTP status 404 Not Found", "/truncated": "unexpected EOF", "/hang": "context canceled",
 		"/stalled": "HTTP status 502 Bad Gateway",
 	} {
-		var m Monitor
+		var m healthMonitor
 		if err := m.SetURL(server.URL + path + "?token=secret"); err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +122,7 @@ func TestURLCheckSendsItsPasswordAndNeverShowsIt(t *testing.T) {
 		"hunter2":   "",
 		"hunter%33": "GET " + server.URL + ": HTTP status 401 Unauthorized: ... in Basic ... is wrong",
 	} {
-		m := Monitor{Interval: time.Minute}
+		m := healthMonitor{Interval: time.Minute}
 		if err := m.SetURL(strings.Replace(server.URL, "//", "//monitor:"+password+"@", 1)); err != nil {
 			t.Fatal(err)
 		}

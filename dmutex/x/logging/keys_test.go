@@ -1,4 +1,4 @@
-package logfield
+package logging
 
 import (
 	"go/ast"
@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-// logField is a constant of package logfield.
+// logField is a constant of package logging.
 type logField struct{ constant, name, what string }
 
 // logFields parses the constants from the source of the package.
 func logFields(t *testing.T) []logField {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "logfield.go", nil, parser.ParseComments)
+	file, err := parser.ParseFile(token.NewFileSet(), "keys.go", nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,16 +63,19 @@ func fieldKeys(file *ast.File, use func(ast.Expr)) {
 	})
 }
 
-// badFields returns the field names in a file that are not constants of package logfield, and
+// badFields returns the field names in a file that are not constants of package logging, and
 // records the constants that the file uses.
 func badFields(file *ast.File, position func(ast.Node) string, known map[string]bool, used map[string]bool) []string {
 	var bad []string
 	fieldKeys(file, func(key ast.Expr) {
 		name := ""
 		if s, ok := key.(*ast.SelectorExpr); ok {
-			if x, ok := s.X.(*ast.Ident); ok && x.Name == "logfield" {
+			if x, ok := s.X.(*ast.Ident); ok && x.Name == "logging" {
 				name = s.Sel.Name
 			}
+		}
+		if own, ok := key.(*ast.Ident); ok && file.Name.Name == "logging" {
+			name = own.Name
 		}
 		if !known[name] {
 			bad = append(bad, position(key))
@@ -104,7 +107,7 @@ func TestLogFieldsAreTheSameEverywhere(t *testing.T) {
 		}
 		files++
 		for _, at := range badFields(file, func(n ast.Node) string { return fset.Position(n.Pos()).String() }, known, used) {
-			t.Errorf("%s: take a constant of package logfield, or add one", at)
+			t.Errorf("%s: take a constant of package logging, or add one", at)
 		}
 		return nil
 	})
@@ -112,7 +115,7 @@ func TestLogFieldsAreTheSameEverywhere(t *testing.T) {
 		t.Fatalf("read %d files, %v", files, err)
 	}
 	for name := range known {
-		if !used[name] && name != "Error" { // The method WithError of logrus sets this field.
+		if !used[name] && name != "ErrorKey" { // The method WithError of logrus sets this field.
 			t.Errorf("%s is used nowhere", name)
 		}
 	}

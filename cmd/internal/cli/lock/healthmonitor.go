@@ -1,6 +1,4 @@
-// Package health checks whether the command of "dmutex lock" works. Its settings have the names and
-// the defaults of Docker's health checks.
-package health
+package lock
 
 import (
 	"context"
@@ -13,10 +11,10 @@ import (
 	"time"
 )
 
-// These are the defaults of a [Monitor].
+// These are the defaults of a [healthMonitor].
 const (
-	DefaultInterval = 30 * time.Second
-	DefaultRetries  = 3
+	defaultHealthInterval = 30 * time.Second
+	defaultHealthRetries  = 3
 )
 
 const (
@@ -27,8 +25,9 @@ const (
 	errorBodyTime = 50 * time.Millisecond
 )
 
-// Monitor repeats a check until the service counts as unhealthy.
-type Monitor struct {
+// healthMonitor repeats a check until the service counts as unhealthy. Its settings have the names
+// and the defaults of Docker's health checks.
+type healthMonitor struct {
 	// Check returns nil if the service works. It must return soon after its context ends.
 	Check func(context.Context) error
 	// Interval is the time before the first check, and between the starts of two checks. It is also
@@ -48,7 +47,7 @@ type Monitor struct {
 
 // Run blocks until the service is unhealthy, and returns the reason. It returns nil when ctx ends.
 // Calls must not overlap.
-func (m *Monitor) Run(ctx context.Context) error {
+func (m *healthMonitor) Run(ctx context.Context) error {
 	startedBy := time.Now().Add(m.StartPeriod)
 	ticker := time.NewTicker(m.Interval)
 	defer ticker.Stop()
@@ -80,7 +79,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 }
 
 // reason explains the last failure. If no check has passed, the check itself may be wrong.
-func (m *Monitor) reason(err error) error {
+func (m *healthMonitor) reason(err error) error {
 	if m.passed {
 		return err
 	}
@@ -88,7 +87,7 @@ func (m *Monitor) reason(err error) error {
 }
 
 // check runs one check within its time limit.
-func (m *Monitor) check(ctx context.Context) error {
+func (m *healthMonitor) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.Interval)
 	defer cancel()
 	err := m.Check(ctx)
@@ -104,7 +103,7 @@ func (m *Monitor) check(ctx context.Context) error {
 // SetURL sets Check to a GET request. As in Kubernetes, a status from 200 to 399 is a success, and
 // no proxy is used. The check follows no redirect. The errors of the Monitor name the URL without
 // its user and its query, which may contain secrets.
-func (m *Monitor) SetURL(address string) error {
+func (m *healthMonitor) SetURL(address string) error {
 	parsed, err := url.Parse(address)
 	if err != nil || parsed.Hostname() == "" || !isHTTP(parsed.Scheme) {
 		return errors.New("use a URL such as http://localhost:8080/healthz")
@@ -116,7 +115,7 @@ func (m *Monitor) SetURL(address string) error {
 	}
 	m.request = fmt.Sprintf("GET %.80s", &url.URL{Scheme: parsed.Scheme, Host: parsed.Host, Path: parsed.Path})
 	m.Check = func(ctx context.Context) error {
-		err := get(ctx, client, address)
+		err := getURL(ctx, client, address)
 		if failure, ok := errors.AsType[*url.Error](err); ok {
 			return failure.Err
 		}
@@ -127,7 +126,7 @@ func (m *Monitor) SetURL(address string) error {
 
 func isHTTP(scheme string) bool { return scheme == "http" || scheme == "https" }
 
-func get(ctx context.Context, client *http.Client, address string) error {
+func getURL(ctx context.Context, client *http.Client, address string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)

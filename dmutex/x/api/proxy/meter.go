@@ -1,6 +1,4 @@
-// Package meter connects a node to package metrics. The indirection keeps the Prometheus client out
-// of programs that do not export metrics.
-package meter
+package proxy
 
 import (
 	"time"
@@ -11,8 +9,9 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// Source is implemented by the value that proxy.Of returns.
-type Source interface {
+// Meter connects a node to package metrics. The value that [Of] returns implements it. The
+// indirection keeps the Prometheus client out of programs that do not export metrics.
+type Meter interface {
 	// Snapshot returns the node's current figures. It reports false after the node has stopped.
 	Snapshot() (Snapshot, bool)
 	// Observe adds an observer for the rest of the node's life.
@@ -23,7 +22,7 @@ type Source interface {
 // be fast and must not call the node.
 type Observer interface {
 	// Acquired reports a new lease. The event is only valid during the call.
-	Acquired(e *node.Event, kind Kind, waited time.Duration)
+	Acquired(e *node.Event, kind LeaseKind, waited time.Duration)
 	// Failed reports a call that ended without the lock.
 	Failed(reason node.FailureReason)
 	// Ended reports the end of a lease. The reason is empty if the lease was unlocked.
@@ -32,14 +31,14 @@ type Observer interface {
 	TokenIssued()
 }
 
-// Kind is the kind of a lease.
-type Kind uint8
+// LeaseKind is the kind of a lease.
+type LeaseKind uint8
 
 // The kinds of leases.
 const (
-	Exclusive Kind = iota // the lease of a mutex
-	Shared                // the lease of a reader
-	Slot                  // the lease of a semaphore's slot
+	Exclusive LeaseKind = iota // the lease of a mutex
+	Shared                     // the lease of a reader
+	Slot                       // the lease of a semaphore's slot
 )
 
 // Canceled is the failure of a call whose context ended. The core does not distinguish such calls.

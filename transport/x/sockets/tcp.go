@@ -1,11 +1,4 @@
-// Package mss opens TCP sockets with a small maximum segment size (MSS).
-//
-// Some tunnels drop large packets without an ICMP message. A connection through such a tunnel is
-// established, and then hangs at its first large message, which is usually the TLS handshake. Each
-// end announces its MSS to the other, so a limit at one end protects both directions.
-//
-// Only Linux lets a program choose the announced size. Other systems use their defaults.
-package mss
+package sockets
 
 import (
 	"context"
@@ -15,8 +8,8 @@ import (
 	"syscall"
 )
 
-// size leaves room for the headers within 1,280 bytes, the smallest MTU that IPv6 allows.
-const size = 1200
+// segmentSize leaves room for the headers within 1,280 bytes, the smallest MTU that IPv6 allows.
+const segmentSize = 1200
 
 // Dial is like [net.Dialer.DialContext].
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -46,5 +39,5 @@ func control(_, address string, socket syscall.RawConn) error {
 	if parsed, err := netip.ParseAddrPort(address); err == nil && parsed.Addr().IsLoopback() {
 		return nil
 	}
-	return socket.Control(limit)
+	return socket.Control(limitSegments)
 }

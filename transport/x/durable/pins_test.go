@@ -1,4 +1,4 @@
-package checksum
+package durable
 
 import (
 	"testing"
@@ -7,5 +7,5 @@ import (
 )
 
 func TestFormatsArePinned(t *testing.T) {
-	pins.Check(t, pins.Set{"file": string(Add([]byte(`{"a": 1}`)))})
+	pins.Check(t, pins.Set{"file": string(AddChecksum([]byte(`{"a": 1}`)))})
 }

@@ -1,4 +1,7 @@
-// Package logging writes a node's log to logrus or log/slog without ever blocking the node.
+// Package logging writes a node's log to logrus or log/slog without ever blocking the node. It
+// also names the fields of log lines, so that the library and the programs use the same names.
+//
+// This package is not covered by the compatibility promise.
 package logging
 
 import (
@@ -13,7 +16,6 @@ import (
 	"github.com/sirupsen/logrus"
 	bridge "github.com/sirupsen/logrus/hooks/slog"
 
-	"github.com/treequorum/dmutex/dmutex/x/logfield"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -37,7 +39,7 @@ type Logger struct {
 func New(node string, toLogrus logrus.FieldLogger, toSlog *slog.Logger) *Logger {
 	l := &Logger{node: node, slog: toSlog, queue: async.NewQueue(queueSize, time.Second)}
 	if toLogrus != nil {
-		l.entry = toLogrus.WithField(logfield.Node, node)
+		l.entry = toLogrus.WithField(NodeKey, node)
 	}
 	return l
 }
@@ -56,7 +58,7 @@ func (l *Logger) Log(at time.Time, level logrus.Level, text string, fields logru
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lost > 0 {
-		fields[logfield.LinesLost] = l.lost
+		fields[LinesLostKey] = l.lost
 	}
 	if l.queue.Put(func() { l.write(at, level, text, fields) }) {
 		l.lost = 0
@@ -101,7 +103,7 @@ func (l *Logger) write(at time.Time, level logrus.Level, text string, fields log
 	case l.slog == nil:
 		l.entry.WithTime(at).WithFields(fields).Log(level, text)
 	default:
-		fields[logfield.Node] = l.node
+		fields[NodeKey] = l.node
 		line := slog.NewRecord(at, bridge.Level(level).Level(), text, 0)
 		for _, field := range slices.Sorted(maps.Keys(fields)) {
 			line.Add(field, fields[field])

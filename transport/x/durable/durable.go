@@ -1,4 +1,5 @@
-// Package durable makes changes of a directory survive a power failure.
+// Package durable protects the files of a state directory. It makes changes of the directory
+// survive a power failure, and detects damage to its JSON files.
 //
 // This package is not covered by the compatibility promise.
 package durable

@@ -1,6 +1,6 @@
 //go:build unix
 
-package fdlimit
+package sockets
 
 import "syscall"
 
