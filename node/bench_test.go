@@ -7,7 +7,7 @@ import (
 
 // loopback connects nodes whose startup wait is over, and delivers messages without delay.
 type loopback struct {
-	nodes map[string]*Node
+	nodes map[string]*Core
 	now   Instant
 	queue []Message
 	sent  int
@@ -15,7 +15,7 @@ type loopback struct {
 
 func newLoopback(b *testing.B, n int) *loopback {
 	b.Helper()
-	l := &loopback{nodes: map[string]*Node{}, now: 1_000_000}
+	l := &loopback{nodes: map[string]*Core{}, now: 1_000_000}
 	for _, name := range letters(n) {
 		node, err := New(testConfig(name, letters(n)), l.now, int64(l.now))
 		if err != nil {
@@ -34,7 +34,7 @@ func newLoopback(b *testing.B, n int) *loopback {
 }
 
 // settle delivers a node's messages and all messages that they cause. It drops events.
-func (l *loopback) settle(n *Node) {
+func (l *loopback) settle(n *Core) {
 	l.queue = append(l.queue[:0], n.TakeOutput().Messages...)
 	for i := 0; i < len(l.queue); i++ {
 		to := l.nodes[l.queue[i].To]

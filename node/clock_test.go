@@ -136,7 +136,7 @@ func TestR31_ClocksDecadesOff(t *testing.T) {
 		"most members boot late": {"a": -decades, "b": -decades, "c": -decades},
 	} {
 		c := &cluster{
-			tb: t, now: Instant(decades), members: letters(5), nodes: map[string]*Node{}, offset: map[string]Duration{},
+			tb: t, now: Instant(decades), members: letters(5), nodes: map[string]*Core{}, offset: map[string]Duration{},
 			rate: map[string]int64{}, delay: Millisecond, events: map[string][]Event{}, walls: off,
 		}
 		for _, name := range c.members {

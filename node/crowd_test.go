@@ -12,7 +12,7 @@ const crowdDelay = 250 * Microsecond
 type crowd struct {
 	tb     testing.TB
 	now    Instant
-	nodes  map[string]*Node
+	nodes  map[string]*Core
 	down   map[string]bool
 	flight []flying
 	// around runs one step of a node.
@@ -23,14 +23,14 @@ type crowd struct {
 // grants of all members.
 func newCrowd(tb testing.TB, locks int) *crowd {
 	tb.Helper()
-	c := &crowd{tb: tb, now: 1_000_000, nodes: map[string]*Node{}, down: map[string]bool{}}
+	c := &crowd{tb: tb, now: 1_000_000, nodes: map[string]*Core{}, down: map[string]bool{}}
 	c.around = func(step func()) { step() }
 	for _, name := range letters(7) {
 		c.start(name)
 	}
 	c.run(2 * oneT)
 	for call := range CallID(locks) {
-		c.step("g", func(n *Node) { n.Lock(c.now, call+1, fmt.Sprint(call), CallOptions{}) })
+		c.step("g", func(n *Core) { n.Lock(c.now, call+1, fmt.Sprint(call), CallOptions{}) })
 		c.run(50 * Microsecond)
 	}
 	c.run(LongLeaseAge + oneT)
@@ -55,7 +55,7 @@ func (c *crowd) start(names ...string) {
 }
 
 // step passes one input to a node, and queues the node's messages.
-func (c *crowd) step(name string, input func(*Node)) {
+func (c *crowd) step(name string, input func(*Core)) {
 	if c.down[name] {
 		return
 	}
@@ -81,10 +81,10 @@ func (c *crowd) run(d Duration) {
 			f := c.flight[0]
 			c.flight = c.flight[1:]
 			c.now = f.at
-			c.step(f.m.To, func(n *Node) { n.Step(c.now, f.m) })
+			c.step(f.m.To, func(n *Core) { n.Step(c.now, f.m) })
 		case due != "":
 			c.now = next
-			c.step(due, func(n *Node) { n.Tick(c.now) })
+			c.step(due, func(n *Core) { n.Tick(c.now) })
 		default:
 			c.now = end
 			return
@@ -99,14 +99,14 @@ func BenchmarkKeepAliveRound(b *testing.B) {
 		b.Run(fmt.Sprint("locks=", locks), func(b *testing.B) {
 			c := newCrowd(b, locks)
 			for b.Loop() {
-				c.step("g", func(n *Node) {
+				c.step("g", func(n *Core) {
 					n.heartbeat.keepAliveSoon()
 					n.Tick(c.now)
 				})
 				// The time does not advance, so no other work becomes due.
 				for i := 0; i < len(c.flight); i++ {
 					m := c.flight[i].m
-					c.step(m.To, func(n *Node) { n.Step(c.now, m) })
+					c.step(m.To, func(n *Core) { n.Step(c.now, m) })
 				}
 				c.flight = c.flight[:0] // Garbage of the benchmark would cost more in the larger heap.
 			}

@@ -2,7 +2,7 @@ package node
 
 import "github.com/treequorum/dmutex/node/value"
 
-// CallID identifies one call of [Node.Lock] and the lease that results from it. The code that calls
+// CallID identifies one call of [Core.Lock] and the lease that results from it. The code that calls
 // Lock chooses the ID and must never reuse it.
 type CallID uint64
 
@@ -59,7 +59,7 @@ const (
 	// or a Write, and Round for a Scan.
 	EventValue
 
-	// The events of this group are emitted only while [Node.Observe] is on.
+	// The events of this group are emitted only while [Core.Observe] is on.
 
 	// EventRequested reports that this node started to request Lock under ID. If the request
 	// replaces a withdrawn one (R23), Previous is the ID of the withdrawn request.
@@ -249,7 +249,7 @@ type Output struct {
 	Messages []Message // The messages to send, in order.
 	Events   []Event   // The events to deliver, in order.
 	// Write is a state that the driver must store durably, or nil. The driver must not wait for the
-	// disk before it steps the node again, and must report the result to [Node.Written]. At most
+	// disk before it steps the node again, and must report the result to [Core.Written]. At most
 	// one write is outstanding. The state is immutable, and stays valid.
 	Write *PersistentState
 	// Append is a batch that the driver must add to the log of values durably, or nil. The driver

@@ -40,7 +40,7 @@ type cluster struct {
 	tb      testing.TB
 	now     Instant // True time. Each node's clock has its own offset and rate.
 	members []string
-	nodes   map[string]*Node
+	nodes   map[string]*Core
 	names   []string // The sorted node names.
 	offset  map[string]Duration
 	rate    map[string]int64 // Clock errors in parts per million. Set them before the first run.
@@ -81,7 +81,7 @@ func letters(n int) []string {
 func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()
 	c := &cluster{
-		tb: tb, now: 1_000_000, members: letters(n), nodes: map[string]*Node{}, offset: map[string]Duration{},
+		tb: tb, now: 1_000_000, members: letters(n), nodes: map[string]*Core{}, offset: map[string]Duration{},
 		rate: map[string]int64{}, change: change, delay: Millisecond, events: map[string][]Event{},
 		full: map[string]bool{}, stuck: map[string]bool{}, logs: map[string][]*value.Record{},
 		syncing: map[string]bool{}, setAside: map[string]int{},
@@ -123,7 +123,7 @@ func testConfig(name string, members []string) Config {
 }
 
 // start starts the named node without a checkpoint, and replaces the node if it is running.
-func (c *cluster) start(name string) *Node {
+func (c *cluster) start(name string) *Core {
 	c.tb.Helper()
 	c.starts++
 	cfg := testConfig(name, c.members)
@@ -400,7 +400,7 @@ func conflict(a, b string) bool {
 }
 
 // holds reports whether the node holds the lock at that reading of its clock.
-func holds(n *Node, lock string, now Instant) bool {
+func holds(n *Core, lock string, now Instant) bool {
 	l := n.locals[lock]
 	if l == nil || l.lease == nil || l.req == nil {
 		return false

@@ -24,7 +24,7 @@ const (
 
 // Hint reports what the transport or gossip has observed about another node, such as a refused
 // connection. A hint about an unknown node is ignored.
-func (n *Node) Hint(now Instant, h Hint) {
+func (n *Core) Hint(now Instant, h Hint) {
 	n.settle(now)
 	if h.Kind == HintDisconnected {
 		n.handleDisconnect(h.Peer)
@@ -36,9 +36,9 @@ func (n *Node) Hint(now Instant, h Hint) {
 
 // applyHint updates the failure detector with what the transport or gossip has observed about
 // another member.
-func (n *Node) applyHint(p *peer, kind HintKind) {
+func (n *Core) applyHint(p *peer, kind HintKind) {
 	switch kind {
-	case HintDisconnected: // Node.Hint has already passed this kind to handleDisconnect.
+	case HintDisconnected: // Core.Hint has already passed this kind to handleDisconnect.
 	case HintRefused:
 		p.failed = true
 		p.busyUntil = 0

@@ -11,13 +11,13 @@ import (
 )
 
 // checkInvariants checks the conditions that must hold for a node between any two calls.
-func checkInvariants(n *Node) error {
+func checkInvariants(n *Core) error {
 	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLayouts(n),
 		checkTallies(n), checkNames(n), checkSemaphores(n), checkIdle(n))
 }
 
 // checkLayouts checks that the peers are exactly the voters of the configurations in use.
-func checkLayouts(n *Node) error {
+func checkLayouts(n *Core) error {
 	var voters quorum.Set
 	for _, l := range n.layouts {
 		if l.members.Len() != len(l.Voters) || l.members != n.numbersOf(l.Names()) {
@@ -40,7 +40,7 @@ func checkLayouts(n *Node) error {
 }
 
 // checkTallies checks the counts that KeepAlives use. They may lag only while the pacer has work.
-func checkTallies(n *Node) error {
+func checkTallies(n *Core) error {
 	if n.pacer.pos != 0 || !n.isRunning() {
 		return nil
 	}
@@ -68,7 +68,7 @@ func checkTallies(n *Node) error {
 }
 
 // checkNames checks that the indexes list exactly the internal names in use.
-func checkNames(n *Node) error {
+func checkNames(n *Core) error {
 	locks, locals := make(nameIndex), make(nameIndex)
 	for name := range n.locks {
 		locks.add(parseName(name))
@@ -83,7 +83,7 @@ func checkNames(n *Node) error {
 }
 
 // checkSemaphores checks that each waiting call of a semaphore has callers, which wait or hold.
-func checkSemaphores(n *Node) error {
+func checkSemaphores(n *Core) error {
 	for id, s := range n.semaphores.waiting {
 		if s.current() == nil || n.callers.byID[id] != nil {
 			return fmt.Errorf("semaphore call %d requests nothing, or has a slot", id)
@@ -98,14 +98,14 @@ func checkSemaphores(n *Node) error {
 }
 
 // isListed reports whether a caller can be found by the ID of its call.
-func isListed(n *Node, c *caller) bool {
+func isListed(n *Core, c *caller) bool {
 	if s := c.semaphore; s != nil {
 		return n.semaphores.waiting[c.id] == s && (s.turn == c || slices.Contains(s.attempts, c))
 	}
 	return n.callers.byID[c.id] == c
 }
 
-func checkIdle(n *Node) error {
+func checkIdle(n *Core) error {
 	if len(n.inbox) > 0 || n.reexamine {
 		return fmt.Errorf("left undone: %d messages to itself, review %v", len(n.inbox), n.reexamine)
 	}
@@ -114,7 +114,7 @@ func checkIdle(n *Node) error {
 
 // checkTimers checks that the heap is ordered, that each timer knows its position, and that no
 // timer is overdue.
-func checkTimers(n *Node) error {
+func checkTimers(n *Core) error {
 	for i, t := range n.timers.heap {
 		switch {
 		case t.pos != i+1:
@@ -131,7 +131,7 @@ func checkTimers(n *Node) error {
 }
 
 // checkLocks checks I4 and the order of the queues (R2).
-func checkLocks(n *Node) error {
+func checkLocks(n *Core) error {
 	if limit := 2 * n.cfg.Limits.Locks; len(n.locks) > limit {
 		return fmt.Errorf("%d locks, limit %d with the reserve for holders", len(n.locks), limit)
 	}
@@ -160,9 +160,9 @@ func checkLocks(n *Node) error {
 
 func isExclusive(l *lockState) bool { return l != nil && len(l.grants) > 0 && !l.isShared() }
 
-func hasRelated(n *Node, l *lockState) bool { return len(slices.Collect(n.related(l))) > 0 }
+func hasRelated(n *Core, l *lockState) bool { return len(slices.Collect(n.related(l))) > 0 }
 
-func checkLock(n *Node, name string, l *lockState) error {
+func checkLock(n *Core, name string, l *lockState) error {
 	switch {
 	case l.name != name:
 		return fmt.Errorf("called %q", l.name)
@@ -198,7 +198,7 @@ func checkLock(n *Node, name string, l *lockState) error {
 }
 
 // checkCounters checks the totals on which the limits of clients rest (R32).
-func checkCounters(n *Node) error {
+func checkCounters(n *Core) error {
 	requests, watches := 0, 0
 	for _, s := range n.sessions {
 		if s.client {
@@ -212,7 +212,7 @@ func checkCounters(n *Node) error {
 	return nil
 }
 
-func checkSessions(n *Node) error {
+func checkSessions(n *Core) error {
 	if n.clients > n.cfg.Limits.Clients || len(n.sessions) > n.cfg.Limits.Clients+maxIncarnations*len(n.cfg.Members) {
 		return fmt.Errorf("%d sessions, %d of clients, limit %d", len(n.sessions), n.clients, n.cfg.Limits.Clients)
 	}
@@ -256,7 +256,7 @@ func checkSessions(n *Node) error {
 	return nil
 }
 
-func checkFloors(n *Node) error {
+func checkFloors(n *Core) error {
 	f := &n.highWater
 	if 2*len(f.recent) >= n.cfg.Limits.HighWaterMarks {
 		return fmt.Errorf("%d recent marks in a table of %d", len(f.recent), n.cfg.Limits.HighWaterMarks)
@@ -277,7 +277,7 @@ func checkFloors(n *Node) error {
 	return nil
 }
 
-func checkRequests(n *Node) error {
+func checkRequests(n *Core) error {
 	if len(n.requests) != len(n.locals) || len(n.callers.byID) > n.cfg.Limits.Calls {
 		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requests), len(n.locals), len(n.callers.byID))
 	}
@@ -311,7 +311,7 @@ func checkRequests(n *Node) error {
 	return nil
 }
 
-func checkRequest(n *Node, r *request) error {
+func checkRequest(n *Core, r *request) error {
 	l := r.local
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
@@ -351,21 +351,21 @@ func checkRequest(n *Node, r *request) error {
 
 // This test corrupts a node once for each part of the checker, to prove that the checker can fail.
 func TestInvariantsAreChecked(t *testing.T) {
-	breaks := map[string]func(n *Node){
-		"timer":    func(n *Node) { n.timers.heap[0].pos = 9 },
-		"grant":    func(n *Node) { l := n.locks[lockL]; l.queue = append(l.queue, l.grants[0]) },
-		"order":    func(n *Node) { l := n.locks[lockL]; slices.Reverse(l.queue) },
-		"session":  func(n *Node) { delete(n.sessions, n.locks[lockL].grants[0].session.key) },
-		"entries":  func(n *Node) { delete(n.locks[lockL].grants[0].session.requests, lockL) },
-		"wishes":   func(n *Node) { n.majorityRequests++ },
-		"marks":    func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
-		"position": func(n *Node) { n.requests[0].index = 3 },
-		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
-		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
-		"peers":    func(n *Node) { n.peers[0].id = 7 },
-		"names":    func(n *Node) { n.localNames.add(LockName{lockL, RoleSlot, 2}) },
-		"slots":    func(n *Node) { n.semaphores.waiting[99] = new(semaphoreCall) },
-		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
+	breaks := map[string]func(n *Core){
+		"timer":    func(n *Core) { n.timers.heap[0].pos = 9 },
+		"grant":    func(n *Core) { l := n.locks[lockL]; l.queue = append(l.queue, l.grants[0]) },
+		"order":    func(n *Core) { l := n.locks[lockL]; slices.Reverse(l.queue) },
+		"session":  func(n *Core) { delete(n.sessions, n.locks[lockL].grants[0].session.key) },
+		"entries":  func(n *Core) { delete(n.locks[lockL].grants[0].session.requests, lockL) },
+		"wishes":   func(n *Core) { n.majorityRequests++ },
+		"marks":    func(n *Core) { n.highWater.base = n.highWater.highest + 1 },
+		"position": func(n *Core) { n.requests[0].index = 3 },
+		"lease":    func(n *Core) { n.requests[0].state = requestHolding },
+		"calls":    func(n *Core) { n.callers.byID[99] = &caller{} },
+		"peers":    func(n *Core) { n.peers[0].id = 7 },
+		"names":    func(n *Core) { n.localNames.add(LockName{lockL, RoleSlot, 2}) },
+		"slots":    func(n *Core) { n.semaphores.waiting[99] = new(semaphoreCall) },
+		"inbox":    func(n *Core) { n.inbox = append(n.inbox, Message{}) },
 	}
 	for name, damage := range breaks {
 		s := newMember(t, nil)

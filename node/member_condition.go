@@ -32,7 +32,7 @@ type Connections struct {
 }
 
 // SetConnections sets what this member reports about its connections.
-func (n *Node) SetConnections(c Connections) { n.connections = c }
+func (n *Core) SetConnections(c Connections) { n.connections = c }
 
 // reportedCondition is the latest Condition that has arrived from a member.
 type reportedCondition struct {
@@ -51,10 +51,10 @@ func (sh *shared) noteCondition(p *peer, m *Message) {
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must
 // have at most [MaxDiskError] bytes.
-func (n *Node) SetDiskError(text string) { n.disk.errorText = text }
+func (n *Core) SetDiskError(text string) { n.disk.errorText = text }
 
 // SetDiskWarning sets the DiskWarning of this node's [Condition], under the rules of SetDiskError.
-func (n *Node) SetDiskWarning(text string) { n.disk.warningText = text }
+func (n *Core) SetDiskWarning(text string) { n.disk.warningText = text }
 
 // condition returns the current problems of this node.
 func (mb *member) condition() Condition {

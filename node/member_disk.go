@@ -75,15 +75,15 @@ type disk struct {
 	writingMembership *membership.State // The result of membership.Machine.State in that write.
 	failing           bool              // The latest write failed.
 	retryAt           Instant           // No write starts before this time.
-	errorText         string            // The argument of the latest Node.SetDiskError.
-	warningText       string            // The argument of the latest Node.SetDiskWarning.
+	errorText         string            // The argument of the latest Core.SetDiskError.
+	warningText       string            // The argument of the latest Core.SetDiskWarning.
 
 	contact      string  // The next PersistentState.Contact.
 	contactUntil Instant // No other voter replaces the contact before this time.
 }
 
 // noteContact keeps PersistentState.Contact at a voter that answers this learner.
-func (n *Node) noteContact(m *Message) {
+func (n *Core) noteContact(m *Message) {
 	d := &n.disk
 	if n.membership.IsVoter() || !n.latest().Committed() || !n.latest().Has(m.sender()) {
 		return
@@ -95,12 +95,12 @@ func (n *Node) noteContact(m *Message) {
 }
 
 // PersistentState returns the state that is known to be written. It is zero without a directory.
-func (n *Node) PersistentState() PersistentState { return n.disk.written }
+func (n *Core) PersistentState() PersistentState { return n.disk.written }
 
 // Written reports the result of the write that [Output].Write requested. The argument ok must be
 // true only if the state will survive a power failure. After a failure, the directory may contain
 // either the previous or the new state, and the node requests another write later.
-func (n *Node) Written(now Instant, ok bool) {
+func (n *Core) Written(now Instant, ok bool) {
 	n.settle(now)
 	defer n.settle(now)
 	d := &n.disk

@@ -2,18 +2,18 @@ package node
 
 import "github.com/treequorum/dmutex/node/membership"
 
-// Node is the protocol state machine of one node. Every node is a requester. A node that is a
+// Core is the protocol state machine of one node. Every node is a requester. A node that is a
 // voter of the configuration is also a member.
 //
-// A Node performs no I/O, reads no clock and starts no goroutine, and none of its methods blocks.
-// Its driver, the code that owns the Node, passes the current time to each call, sends the messages
-// that [Node.TakeOutput] returns, and calls [Node.Tick] at the time that [Node.NextTick] returns. A
-// Node is not safe for concurrent use.
+// A Core performs no I/O, reads no clock and starts no goroutine, and none of its methods blocks.
+// Its driver, the code that owns the Core, passes the current time to each call, sends the messages
+// that [Core.TakeOutput] returns, and calls [Core.Tick] at the time that [Core.NextTick] returns. A
+// Core is not safe for concurrent use.
 //
 // The member and the requester cannot see each other's state. They communicate by messages, as they
 // would on different machines, so the safety argument needs no special case for a node that grants
 // to itself.
-type Node struct {
+type Core struct {
 	shared
 	member
 	requester
@@ -23,7 +23,7 @@ type Node struct {
 
 // New returns a node that starts at now with no memory of earlier grants. The argument wall is the
 // wall clock in nanoseconds since the Unix epoch. New returns an error if cfg is invalid.
-func New(cfg Config, now Instant, wall int64) (*Node, error) {
+func New(cfg Config, now Instant, wall int64) (*Core, error) {
 	n, err := newNode(&cfg, now, wall)
 	if err != nil {
 		return nil, err
@@ -40,18 +40,18 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 
 // newNode returns a node with empty state. The caller must start the membership machine and
 // the value machine, and set the layouts.
-func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
+func newNode(cfg *Config, now Instant, wall int64) (*Core, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	n := new(Node)
+	n := new(Core)
 	n.init(cfg, now, wall)
 	n.initRoles()
 	return n, nil
 }
 
 // initRoles creates the empty roles, and points their parts at each other.
-func (n *Node) initRoles() {
+func (n *Core) initRoles() {
 	sh := &n.shared
 	n.member = member{
 		shared: sh,
@@ -83,7 +83,7 @@ func (n *Node) initRoles() {
 
 // TakeOutput returns the messages, events and writes produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.
-func (n *Node) TakeOutput() Output {
+func (n *Core) TakeOutput() Output {
 	messages := n.out.Messages
 	events := n.out.Events
 	// Reusing the arrays keeps the common path free of allocations.
@@ -93,7 +93,7 @@ func (n *Node) TakeOutput() Output {
 }
 
 // NextTick returns when Tick must be called next. A call of any other method may change that time.
-func (n *Node) NextTick() Instant {
+func (n *Core) NextTick() Instant {
 	next, ok := n.timers.next()
 	if !ok {
 		next = n.now.Add(n.timing.keepAliveIdle)
@@ -107,14 +107,14 @@ func (n *Node) NextTick() Instant {
 // SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called
 // periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster. It also
 // lets values expire. Mutual exclusion does not depend on it.
-func (n *Node) SetWallClock(now Instant, wall int64) {
+func (n *Core) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
 	n.wallOffset = wall - int64(n.now)
 }
 
 // Lock starts to acquire a lock under a new call ID. The call ends with [EventAcquired] or
 // [EventFailed].
-func (n *Node) Lock(now Instant, call CallID, lock string, opt CallOptions) {
+func (n *Core) Lock(now Instant, call CallID, lock string, opt CallOptions) {
 	n.settle(now)
 	n.startCall(call, lock, opt)
 	n.settle(now)
@@ -123,14 +123,14 @@ func (n *Node) Lock(now Instant, call CallID, lock string, opt CallOptions) {
 // Cancel ends a waiting call with [EventFailed]. If another local caller waits for the same lock,
 // that caller inherits the place in the queue. Cancel returns false if the call has already
 // acquired the lock or has ended.
-func (n *Node) Cancel(now Instant, call CallID) bool {
+func (n *Core) Cancel(now Instant, call CallID) bool {
 	n.settle(now)
 	defer n.settle(now)
 	return n.cancel(call)
 }
 
 // Unlock ends the lease of a call. It reports whether the call held the lock until now.
-func (n *Node) Unlock(now Instant, call CallID) bool {
+func (n *Core) Unlock(now Instant, call CallID) bool {
 	n.settle(now)
 	defer n.settle(now)
 	return n.unlock(call)
@@ -138,7 +138,7 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 
 // PreventHandoff makes the Unlock of a call release the lock, so that the node's other callers wait
 // behind those of other nodes (R25). It does nothing if the call holds no lease.
-func (n *Node) PreventHandoff(call CallID) {
+func (n *Core) PreventHandoff(call CallID) {
 	if c := n.callers.lease(call); c != nil {
 		c.noHandoff = true
 	}
@@ -147,7 +147,7 @@ func (n *Node) PreventHandoff(call CallID) {
 // RequestToken requests the fencing token of a call's lease. The result is [EventToken], unless the
 // lease ends first. RequestToken does nothing if the call holds no lease or is a reader. It
 // returns [ErrNoDirectory] if the members cannot issue tokens.
-func (n *Node) RequestToken(now Instant, call CallID) error {
+func (n *Core) RequestToken(now Instant, call CallID) error {
 	n.settle(now)
 	defer n.settle(now)
 	c := n.callers.lease(call)
@@ -163,7 +163,7 @@ func (n *Node) RequestToken(now Instant, call CallID) error {
 
 // Deadline returns when the call's lease expires if the node receives no further message. The
 // second result is false if the call holds no lease.
-func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
+func (n *Core) Deadline(now Instant, call CallID) (Instant, bool) {
 	n.settle(now)
 	c := n.callers.lease(call)
 	if c == nil {
@@ -174,8 +174,8 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 }
 
 // Leaseholder returns the call that has the lease of a lock on this node. The lease may have
-// expired since the last step; see [Node.Deadline].
-func (n *Node) Leaseholder(lock string) (CallID, bool) {
+// expired since the last step; see [Core.Deadline].
+func (n *Core) Leaseholder(lock string) (CallID, bool) {
 	l := n.locals[lock]
 	if l == nil || l.lease == nil {
 		return 0, false
@@ -186,10 +186,10 @@ func (n *Node) Leaseholder(lock string) (CallID, bool) {
 // Shutdown fails all waiting calls, releases all leases, sends Goodbye to the members, and refuses
 // later calls.
 //
-// Shutdown does not release a lease that was restored by [Resume] and still awaits [Node.Claim]. If
+// Shutdown does not release a lease that was restored by [Resume] and still awaits [Core.Claim]. If
 // there is such a lease, Shutdown sends no Goodbye, and the members keep its grants until they time
 // this node out.
-func (n *Node) Shutdown(now Instant) {
+func (n *Core) Shutdown(now Instant) {
 	n.settle(now)
 	if n.isRunning() {
 		n.shutdown()
@@ -200,4 +200,4 @@ func (n *Node) Shutdown(now Instant) {
 
 // Observe enables or disables the events that trace requests and grants, from [EventRequested] to
 // [EventStartupWaitOver]. They are disabled by default, and they do not affect the protocol.
-func (n *Node) Observe(on bool) { n.observing = on }
+func (n *Core) Observe(on bool) { n.observing = on }

@@ -11,7 +11,7 @@ import (
 
 // This file connects a node to its membership.Machine.
 
-// ErrFixedList is the error of [Node.SetPeers] for a change that needs state directories.
+// ErrFixedList is the error of [Core.SetPeers] for a change that needs state directories.
 var ErrFixedList = membership.ErrFixedList
 
 // SetPeers replaces [Config].Members and Addrs. The node keeps the map, which must not be
@@ -19,7 +19,7 @@ var ErrFixedList = membership.ErrFixedList
 //
 // A member of a fixed list can change only addresses, and gets [ErrFixedList] otherwise. A client
 // cannot list itself. After an error, nothing has changed.
-func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string) error {
+func (n *Core) SetPeers(now Instant, members []string, addrs map[string]string) error {
 	n.settle(now)
 	defer n.settle(now)
 	next := n.cfg
@@ -39,7 +39,7 @@ func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string) 
 //
 // The switch is off in every new process, also after [Resume]. It has no effect on a node that
 // knows a cluster, has no state directory or is standalone.
-func (n *Node) SetFounding(now Instant, founding bool) {
+func (n *Core) SetFounding(now Instant, founding bool) {
 	n.membership.SetFounding(founding) // The timers that are due must not see the previous value.
 	n.settle(now)
 	n.advanceMembership()
@@ -48,7 +48,7 @@ func (n *Node) SetFounding(now Instant, founding bool) {
 
 // Configuration returns the latest committed configuration that the node uses, or nil if the node
 // knows none. The result must not be modified.
-func (n *Node) Configuration() *membership.Configuration {
+func (n *Core) Configuration() *membership.Configuration {
 	if c := n.latest().Configuration; c.Committed() {
 		return c
 	}
@@ -57,7 +57,7 @@ func (n *Node) Configuration() *membership.Configuration {
 
 // startMembership creates the membership machine. Without a state directory, the machine starts
 // from known, which is what a client has kept in its checkpoint.
-func (n *Node) startMembership(cfg *Config, known membership.State) {
+func (n *Core) startMembership(cfg *Config, known membership.State) {
 	durable := n.disk.present && !cfg.Standalone
 	if durable {
 		known = n.disk.written.Membership
@@ -74,7 +74,7 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 
 // followMembership applies the results of a call of the membership machine to both roles. It may
 // replace the peer table, so no *peer may be kept across it.
-func (n *Node) followMembership() {
+func (n *Core) followMembership() {
 	if next := n.membership.Configuration(); next != n.latest().Configuration {
 		n.useConfiguration(next)
 		n.highWater.raise(next.HighWater) // R42
@@ -84,7 +84,7 @@ func (n *Node) followMembership() {
 }
 
 // advanceMembership runs the periodic work of the membership machine.
-func (n *Node) advanceMembership() {
+func (n *Core) advanceMembership() {
 	n.informed.expire(n.now)
 	if n.isRunning() {
 		n.nameLatestVersion()
@@ -122,7 +122,7 @@ func (sh *shared) publishPeers() {
 }
 
 // handleMembership passes a message to the membership machine.
-func (n *Node) handleMembership(m *Message) {
+func (n *Core) handleMembership(m *Message) {
 	if m.Membership == nil || m.Membership.Kind.IsReply() != m.Type.FromMember() || n.closed {
 		return
 	}
@@ -227,7 +227,7 @@ func (sh *shared) noteVersion(p *peer, m *Message) {
 }
 
 // host implements membership.Host.
-type host struct{ n *Node }
+type host struct{ n *Core }
 
 func (h host) Now() int64 { return int64(h.n.now) }
 

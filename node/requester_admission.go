@@ -7,20 +7,20 @@ import "slices"
 
 // SharesRequest reports whether an exclusive call for the lock would use an existing request, and
 // would therefore cause no message.
-func (n *Node) SharesRequest(lock string) bool { return n.locals[lock] != nil }
+func (n *Core) SharesRequest(lock string) bool { return n.locals[lock] != nil }
 
 // Distance returns the round trip to the farthest member that is up, without jitter (R64).
-func (n *Node) Distance() Duration { return n.maxDistance(n.upSet()) }
+func (n *Core) Distance() Duration { return n.maxDistance(n.upSet()) }
 
 // Obstacle returns the members that a new call could not use.
-func (n *Node) Obstacle(now Instant) WaitInfo {
+func (n *Core) Obstacle(now Instant) WaitInfo {
 	n.settle(now)
 	return n.callers.memberInfo(n.upSet())
 }
 
 // Responsive reports whether a quorum of the members is up, or would be up if their replies were
 // not delayed.
-func (n *Node) Responsive() bool {
+func (n *Core) Responsive() bool {
 	return n.hasQuorum(n.upSet().Union(n.peersWhere(n.keepsReplying)).Minus(n.membersAhead()))
 }
 
@@ -34,7 +34,7 @@ func (sh *shared) keepsReplying(p *peer) bool {
 // SetOverloaded sets whether this node's callers have been waiting for admission for some time.
 // A member reports that in its [Condition]. A client reports it to the members, which then report
 // it as their own condition.
-func (n *Node) SetOverloaded(overloaded bool) { n.overload.own = overloaded }
+func (n *Core) SetOverloaded(overloaded bool) { n.overload.own = overloaded }
 
 // overloadReport is what a node knows about a lasting overload, for display.
 type overloadReport struct {

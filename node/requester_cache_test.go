@@ -102,8 +102,8 @@ func TestR51_Limits(t *testing.T) {
 }
 
 func TestR51_StopsRelease(t *testing.T) {
-	for name, stop := range map[string]func(*Node, Instant){
-		"Shutdown": (*Node).Shutdown, "Suspend": func(n *Node, now Instant) { suspend(n, now) },
+	for name, stop := range map[string]func(*Core, Instant){
+		"Shutdown": (*Core).Shutdown, "Suspend": func(n *Core, now Instant) { suspend(n, now) },
 	} {
 		c := cachingCluster(t)
 		stop(c.nodes["a"], c.clock("a"))

@@ -40,7 +40,7 @@ type Announcement struct {
 // Explain sets the outcome that the members receive when a call unlocks its lease. The default is
 // [OutcomeReleased]. The texts must be printable and within their limits. Explain does nothing if
 // the call holds no lease.
-func (n *Node) Explain(call CallID, outcome Outcome) {
+func (n *Core) Explain(call CallID, outcome Outcome) {
 	if c := n.callers.lease(call); c != nil {
 		c.outcome = outcome
 	}

@@ -14,8 +14,8 @@ func TestR71_TenThousandIdleClientsAreCheap(t *testing.T) {
 	const ttl, clients, limit = 3 * Second, 10_000, 1000
 	members := letters(5)
 	now := Instant(Second)
-	nodes := make(map[string]*Node)
-	var all []*Node
+	nodes := make(map[string]*Core)
+	var all []*Core
 	start := func(name string) {
 		cfg := testConfig(name, members)
 		cfg.LeaseTTL = ttl
@@ -27,8 +27,8 @@ func TestR71_TenThousandIdleClientsAreCheap(t *testing.T) {
 		all = append(all, n)
 	}
 	handled := make(map[string]int)
-	var deliver func(*Node)
-	deliver = func(from *Node) {
+	var deliver func(*Core)
+	deliver = func(from *Core) {
 		for _, m := range slices.Clone(from.TakeOutput().Messages) {
 			handled[m.From]++
 			handled[m.To]++

@@ -114,12 +114,12 @@ func TestR71_FirstLockTakesOneRoundTrip(t *testing.T) {
 }
 
 func TestR71_WorkWakesAClient(t *testing.T) {
-	for name, work := range map[string]func(*Node, Instant){
-		"Lock":     func(n *Node, now Instant) { n.Lock(now, 1, lockL, CallOptions{}) },
-		"Watch":    func(n *Node, now Instant) { n.Watch(now, lockL) },
-		"Inspect":  func(n *Node, now Instant) { n.Inspect(now, "a", 1, "", "") },
-		"Scan":     func(n *Node, now Instant) { n.Values().Scan(now, value.Query{Space: value.SpaceUser}) },
-		"SetPeers": func(n *Node, now Instant) { _ = n.SetPeers(now, letters(4), nil) },
+	for name, work := range map[string]func(*Core, Instant){
+		"Lock":     func(n *Core, now Instant) { n.Lock(now, 1, lockL, CallOptions{}) },
+		"Watch":    func(n *Core, now Instant) { n.Watch(now, lockL) },
+		"Inspect":  func(n *Core, now Instant) { n.Inspect(now, "a", 1, "", "") },
+		"Scan":     func(n *Core, now Instant) { n.Values().Scan(now, value.Query{Space: value.SpaceUser}) },
+		"SetPeers": func(n *Core, now Instant) { _ = n.SetPeers(now, letters(4), nil) },
 	} {
 		c := restingCluster(t, 3, 2*Millisecond)
 		work(c.nodes["x"], c.clock("x"))

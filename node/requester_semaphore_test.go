@@ -118,9 +118,9 @@ func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
 }
 
 func TestR59_CallEndsWithOneEvent(t *testing.T) {
-	for want, end := range map[FailureReason]func(*Node, Instant, CallID){
-		FailBusy:   func(n *Node, now Instant, call CallID) { n.Cancel(now, call) },
-		FailClosed: func(n *Node, now Instant, _ CallID) { n.Shutdown(now) },
+	for want, end := range map[FailureReason]func(*Core, Instant, CallID){
+		FailBusy:   func(n *Core, now Instant, call CallID) { n.Cancel(now, call) },
+		FailClosed: func(n *Core, now Instant, _ CallID) { n.Shutdown(now) },
 	} {
 		c, calls := fullSemaphore(t, "c")
 		c.events["c"] = nil

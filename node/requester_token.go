@@ -10,7 +10,7 @@ import (
 // MaxToken is the highest fencing token. A message with a higher token is invalid.
 const MaxToken = membership.MaxToken
 
-// ErrNoDirectory is the error of [Node.RequestToken] if the members have no state directories.
+// ErrNoDirectory is the error of [Core.RequestToken] if the members have no state directories.
 var ErrNoDirectory = errors.New("node: members without state directories issue no fencing tokens")
 
 // membersHaveDirectories reports whether the members of the current configuration have state

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func suspend(n *Node, now Instant) *Checkpoint {
+func suspend(n *Core, now Instant) *Checkpoint {
 	defer n.Suspend()
 	return n.Checkpoint(now)
 }
@@ -247,7 +247,7 @@ func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
 }
 
 // resumeFile resumes node b from a checkpoint in JSON.
-func resumeFile(text []byte) (*Node, error) {
+func resumeFile(text []byte) (*Core, error) {
 	var cp Checkpoint
 	if err := json.Unmarshal(text, &cp); err != nil {
 		return nil, err

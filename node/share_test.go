@@ -24,7 +24,7 @@ func (c *cluster) mustWait(name string, call CallID) {
 }
 
 // resume restarts a node cleanly and without downtime.
-func (c *cluster) resume(name string) *Node {
+func (c *cluster) resume(name string) *Core {
 	c.tb.Helper()
 	old := c.nodes[name]
 	cp := suspend(old, c.clock(name))

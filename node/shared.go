@@ -119,14 +119,14 @@ func (sh *shared) grantsTo(name string) bool {
 	return sh.isVoter
 }
 
-// outbox collects the output of a node until Node.TakeOutput is called.
+// outbox collects the output of a node until Core.TakeOutput is called.
 type outbox struct {
 	out       Output
-	observing bool   // Node.Observe has enabled the events that trace requests and grants.
+	observing bool   // Core.Observe has enabled the events that trace requests and grants.
 	tracer    Tracer // The value of Config.Tracer.
 }
 
-// emit queues an event for Node.TakeOutput.
+// emit queues an event for Core.TakeOutput.
 func (o *outbox) emit(e Event) {
 	if o.tracer != nil {
 		o.tracer.Emitted(e)
@@ -134,7 +134,7 @@ func (o *outbox) emit(e Event) {
 	o.out.Events = append(o.out.Events, e)
 }
 
-// observe queues an event only if Node.Observe has enabled tracing. An Event is large, so code that
+// observe queues an event only if Core.Observe has enabled tracing. An Event is large, so code that
 // runs for every lock tests o.observing itself and does not build the event in vain.
 func (o *outbox) observe(e Event) {
 	if o.observing {

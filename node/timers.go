@@ -14,7 +14,7 @@ type timer struct {
 
 // timerOwner is a value that embeds a timer and acts when the timer is due.
 type timerOwner interface {
-	due(n *Node)
+	due(n *Core)
 	slot() *timer
 }
 

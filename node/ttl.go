@@ -5,7 +5,7 @@ import "cmp"
 // All members have the same lease TTL, and a client learns it from their messages (R29).
 
 // LeaseTTL returns the TTL of the members, or zero at a client that has not heard from one yet.
-func (n *Node) LeaseTTL() Duration { return n.membersTTL() }
+func (n *Core) LeaseTTL() Duration { return n.membersTTL() }
 
 func (sh *shared) membersTTL() Duration {
 	if sh.membership.CanVote() {

@@ -10,12 +10,12 @@ import (
 // This file connects a node to its value.Machine.
 
 // Values gives access to the durable values of a node's locks. Package value describes them. Its
-// methods are methods of the [Node] in every respect: they do not block, they are not safe for
+// methods are methods of the [Core] in every respect: they do not block, they are not safe for
 // concurrent use, and they may produce output.
-type Values struct{ n *Node }
+type Values struct{ n *Core }
 
 // Values returns the part of the node's API that concerns values.
-func (n *Node) Values() Values { return Values{n} }
+func (n *Core) Values() Values { return Values{n} }
 
 // Read starts to read the value of a call's lock. It returns false if the call holds no exclusive
 // lease. Otherwise the result is [EventValue], unless the lease ends first. A call may have one
@@ -94,7 +94,7 @@ func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
 func (v Values) CaughtUp() int64 { return v.n.valueMachine.CaughtUp() }
 
 // startValues creates the value machine.
-func (n *Node) startValues(cfg *Config) {
+func (n *Core) startValues(cfg *Config) {
 	n.valueMachine = value.New(value.Config{
 		Name:       cfg.Name,
 		TTL:        int64(n.timing.ttl),
@@ -109,7 +109,7 @@ func (n *Node) startValues(cfg *Config) {
 
 // handleValue passes a message to the value machine. Value messages belong to no session, because
 // their effects are durable.
-func (n *Node) handleValue(m *Message) {
+func (n *Core) handleValue(m *Message) {
 	ours := n.latest().Committed() && m.Cluster == n.latest().Cluster
 	reply := m.Type.FromMember()
 	wellFormed := m.Value != nil && m.Value.Kind.IsReply() == reply
@@ -120,7 +120,7 @@ func (n *Node) handleValue(m *Message) {
 }
 
 // mustEmptyLog reports whether a learner has yet to empty its log durably (V12 of package value).
-func (n *Node) mustEmptyLog() bool {
+func (n *Core) mustEmptyLog() bool {
 	learner := n.disk.present && n.membership.Configuration().Committed() && !n.membership.IsVoter()
 	empty := !n.isVoter && n.valueMachine.MayJoin() && n.disk.written.Copied == 0
 	return learner && !empty

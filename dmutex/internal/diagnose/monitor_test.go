@@ -50,7 +50,7 @@ func withRig(t *testing.T, test func(*rig)) {
 			Membership: membership.Status{Version: 1, Role: membership.RoleVoter, Voters: []string{"a", "b", "c"}},
 			Peers:      []node.PeerStatus{{Name: "a", Self: true, Up: true}, {Name: "b", Up: true}, {Name: "c", Up: true}},
 		}
-		r.monitor = NewMonitor(Node{
+		r.monitor = NewMonitor(Subject{
 			Name:    "a",
 			Network: r,
 			TTL:     func() time.Duration { return 15 * time.Second },

@@ -36,7 +36,7 @@ type View struct {
 }
 
 // View reads the core. Only the loop may call it.
-func (m *Monitor) View(core *node.Node, now node.Instant, closing, founding bool) *View {
+func (m *Monitor) View(core *node.Core, now node.Instant, closing, founding bool) *View {
 	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.node.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)

@@ -9,7 +9,7 @@
 //
 // Package lab is its front end. The tests inside package dmutex use testbed directly, because they
 // cannot import lab, which imports dmutex. For the same reason, testbed knows a node only through
-// the interface [Node].
+// the interface [Guest].
 //
 // This package is not covered by the compatibility promise.
 package testbed

@@ -19,15 +19,15 @@ const Uptime = time.Hour
 // NewMutex returns a mutex that lets virtual time advance while a goroutine waits for it.
 func NewMutex() sync.Locker { return async.NewMutex() }
 
-// Node is the part of dmutex.Node that [Hosts] needs.
-type Node interface {
+// Guest is the part of dmutex.Guest that [Hosts] needs.
+type Guest interface {
 	Close(context.Context) error
 	Done() <-chan struct{}
 	Err() error
 }
 
 // Hosts runs one node under each name. Its methods are safe for concurrent use.
-type Hosts[N Node] struct {
+type Hosts[N Guest] struct {
 	net   *Network // Nil if the nodes use real sockets.
 	epoch time.Time
 	ahead atomic.Int64 // The sum of all calls of AdvanceClocks, in nanoseconds.
@@ -38,14 +38,14 @@ type Hosts[N Node] struct {
 }
 
 // process is one run of a node.
-type process[N Node] struct {
+type process[N Guest] struct {
 	node  N
 	crash chan struct{}
 }
 
 // NewHosts returns hosts on which no node runs yet. If net is nil, the nodes use real sockets and
 // the real clock. The seeds of the nodes are derived from seed.
-func NewHosts[N Node](net *Network, seed uint64) *Hosts[N] {
+func NewHosts[N Guest](net *Network, seed uint64) *Hosts[N] {
 	h := &Hosts[N]{net: net, epoch: time.Now(), processes: make(map[string]process[N])}
 	h.seed.Store(seed << 16)
 	return h
@@ -126,7 +126,7 @@ func (h *Hosts[N]) Close() {
 }
 
 // Stop closes a node without waiting for its holders, and returns when it has stopped completely.
-func Stop(n Node) {
+func Stop(n Guest) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = n.Close(ended) // The error only says that the context has ended.

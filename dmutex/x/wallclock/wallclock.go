@@ -47,7 +47,7 @@ func (m Members) Tolerance() time.Duration { return 2 * m.MaxError }
 func (m Members) Horizon() time.Time { return m.Latest.Add(3 * m.Tolerance()) }
 
 // Read returns what a core knows about the clocks, and the reason if jobs cannot rely on them.
-func Read(core *node.Node, now node.Instant) (Members, value.Failure) {
+func Read(core *node.Core, now node.Instant) (Members, value.Failure) {
 	c, failure := core.Values().Time(now)
 	return Members{
 		Earliest: time.Unix(0, c.Reached),

@@ -42,7 +42,7 @@ type cluster struct {
 // member is a core and the state of its driver.
 type member struct {
 	site    int
-	core    *node.Node
+	core    *node.Core
 	crashed bool
 	tickAt  node.Instant    // When the timer fires, or zero if it is not set.
 	busyTo  []time.Duration // When the latest message to each site arrives.

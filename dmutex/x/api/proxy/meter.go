@@ -51,7 +51,7 @@ type Snapshot struct {
 	// Jobs come from a cache. If the cache is stale, the snapshot starts to refresh it for a later
 	// one.
 	Jobs []status.Job
-	// LongLeases and LongLeaseCount are the results of node.Node.LongLeases.
+	// LongLeases and LongLeaseCount are the results of node.Core.LongLeases.
 	LongLeases     []node.LongLease
 	LongLeaseCount int
 

@@ -8,7 +8,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// founders are the operators who run "dmutex init". That command repeats calls of Node.Init, and
+// founders are the operators who run "dmutex init". That command repeats calls of Core.Init, and
 // each call turns founding on for a limited time (M2).
 type founders struct {
 	*sim

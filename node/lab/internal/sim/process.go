@@ -7,7 +7,7 @@ import (
 	"github.com/treequorum/dmutex/node/lab/mutant"
 )
 
-// process is one machine of the cluster, with the node.Node (the core) that runs on it and the
+// process is one machine of the cluster, with the node.Core (the core) that runs on it and the
 // state of the code that steps the core. The machine's clock and disk survive restarts.
 type process struct {
 	sim      *sim
@@ -24,7 +24,7 @@ type process struct {
 	// The leases of applications that have outlived their node's process.
 	orphaned []*claim
 
-	core         *node.Node           // The running core, or nil.
+	core         *node.Core           // The running core, or nil.
 	runs         settings             // The settings of the current or latest process.
 	incarnation  node.Incarnation     // The incarnation in the latest message.
 	down         bool                 // The process must not start until the machine is switched on.

@@ -184,7 +184,7 @@ func (s *restarter) outlive(c *call) {
 
 // resume returns a core that has resumed from the machine's checkpoint, together with what was
 // saved. Both are nil if the process must start afresh.
-func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
+func (s *restarter) resume(p *process, cfg *node.Config) (*node.Core, *saved) {
 	left := p.saved
 	if left == nil {
 		return nil, nil

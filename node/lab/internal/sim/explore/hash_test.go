@@ -30,7 +30,7 @@ type visit func(h *hasher, v reflect.Value)
 
 func newHasher() *hasher {
 	h := &hasher{plans: map[reflect.Type]visit{}, rules: hashRules(), used: map[string]bool{}}
-	h.core = h.plan(reflect.TypeFor[node.Node]())
+	h.core = h.plan(reflect.TypeFor[node.Core]())
 	h.message = h.plan(reflect.TypeFor[node.Message]())
 	return h
 }
@@ -270,7 +270,7 @@ func hashRules() map[string]visit {
 	// This field matters only for the expiry of values, and no world has a value.
 	skip("peer.wallAt")
 	// These fields matter only for semaphores and watches, and no world has either.
-	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Node.observer")
+	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Core.observer")
 	// These fields matter only for requests with their own TTLs, and no world has one.
 	skip("requestTable.short", "request.ownTiming")
 	// These fields point to state that is hashed elsewhere.

@@ -82,7 +82,7 @@ func TestDishonestHashIsSeen(t *testing.T) {
 		forget := func(h *hasher) {
 			h.rules, h.plans = hashRules(), map[reflect.Type]visit{}
 			h.rules[field] = nil
-			h.core = h.plan(reflect.TypeFor[node.Node]())
+			h.core = h.plan(reflect.TypeFor[node.Core]())
 		}
 		if compared, differ, _ := compareMerged(scenario(t, "wakes2"), 6, 1, forget); differ == 0 {
 			t.Errorf("without %s %d pairs compared have the same futures", field, compared)
@@ -121,8 +121,8 @@ func checkClones(t *testing.T, w *world) {
 			core := w.places[i].core
 			clone := deepcopy.Copy(w.copier, core)
 			a, b := map[uintptr]string{}, map[uintptr]string{}
-			pointers(reflect.ValueOf(core), "Node", a)
-			pointers(reflect.ValueOf(clone), "Node", b)
+			pointers(reflect.ValueOf(core), "Core", a)
+			pointers(reflect.ValueOf(clone), "Core", b)
 			for at, where := range a {
 				if other, ok := b[at]; ok {
 					t.Fatalf("step %d: %s is shared with %s of the twin", step, where, other)

@@ -96,7 +96,7 @@ func TestSearchCatchesMutants(t *testing.T) {
 
 func TestPanicIsFound(t *testing.T) {
 	w := begin(scenario(t, "order2"))
-	w.call(0, func(*node.Node) { panic("of the test") })
+	w.call(0, func(*node.Core) { panic("of the test") })
 	if w.violation == nil || w.violation.Kind != Panic {
 		t.Errorf("want a panic, got %v", w.violation)
 	}

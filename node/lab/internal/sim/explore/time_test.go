@@ -122,7 +122,7 @@ func (w *world) do(c choice) {
 		w.unlock(c.who)
 	case actCancel:
 		w.left.Cancels--
-		w.call(c.who, func(core *node.Node) { core.Cancel(w.now, p.call) })
+		w.call(c.who, func(core *node.Core) { core.Cancel(w.now, p.call) })
 	case actWake:
 		w.left.Wakes--
 		w.now = max(w.now, w.nextWake())
@@ -161,7 +161,7 @@ func (w *world) lock(i int) {
 	w.calls++
 	p.left--
 	p.call, p.want = w.calls, waiting
-	w.call(i, func(c *node.Node) {
+	w.call(i, func(c *node.Core) {
 		c.Lock(w.now, p.call, lockName, node.CallOptions{Shared: w.reads(i), Limit: w.limit(i), Token: slices.Contains(w.sc.Early, i)})
 		if at := c.Request(w.now, w.requestName(i)).Time; at != 0 {
 			k, _ := slices.BinarySearch(w.times, at)
@@ -173,7 +173,7 @@ func (w *world) lock(i int) {
 func (w *world) unlock(i int) {
 	p := &w.places[i]
 	p.want = idle
-	w.call(i, func(c *node.Node) { c.Unlock(w.now, p.call) })
+	w.call(i, func(c *node.Core) { c.Unlock(w.now, p.call) })
 }
 
 // nextWake returns when the first node that is not paused is due.
@@ -192,7 +192,7 @@ func (w *world) nextWake() node.Instant {
 func (w *world) tick() {
 	for i := range w.nodes {
 		if i != w.asleep {
-			w.call(i, func(c *node.Node) { c.Tick(w.now) })
+			w.call(i, func(c *node.Core) { c.Tick(w.now) })
 		}
 	}
 }
@@ -247,7 +247,7 @@ func (w *world) nextEnd() node.Instant {
 
 // nextExpiry returns when a member will next end a session or its startup wait, if it receives no
 // further message. Like the hash, it reads the private state of the core.
-func nextExpiry(core *node.Node) node.Instant {
+func nextExpiry(core *node.Core) node.Instant {
 	n := reflect.ValueOf(core).Elem()
 	member := n.FieldByName("member")
 	end := int64(math.MaxInt64)

@@ -38,7 +38,7 @@ const (
 
 // place is a node and its caller.
 type place struct {
-	core     *node.Node // The core is shared with other worlds until it is modified.
+	core     *node.Core // The core is shared with other worlds until it is modified.
 	own      bool
 	life     int64                 // The number of starts.
 	reloaded bool                  // The node has Next as its peers.
@@ -121,7 +121,7 @@ func begin(sc Scenario) *world {
 func (w *world) setFounding(founding bool) {
 	for i := range w.sc.Members {
 		if w.sc.Directories {
-			w.call(i, func(c *node.Node) { c.SetFounding(w.now, founding) })
+			w.call(i, func(c *node.Core) { c.SetFounding(w.now, founding) })
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (w *world) setFounding(founding bool) {
 func (w *world) keepClientsAwake() {
 	for i := w.sc.Members; i < w.nodes; i++ {
 		if !w.places[i].reloaded {
-			w.call(i, func(c *node.Node) { _ = c.SetPeers(w.now, w.names[:w.sc.Members], nil) })
+			w.call(i, func(c *node.Core) { _ = c.SetPeers(w.now, w.names[:w.sc.Members], nil) })
 		}
 	}
 	w.settle()
@@ -170,7 +170,7 @@ func (w *world) start(i int) {
 // reload gives a member Next as its peers.
 func (w *world) reload(i int) {
 	w.places[i].reloaded = true
-	w.call(i, func(c *node.Node) {
+	w.call(i, func(c *node.Core) {
 		if err := c.SetPeers(w.now, w.sc.Next, nil); err != nil {
 			w.fail(Panic, "%s does not reload: %v", w.names[i], err)
 		}
@@ -189,7 +189,7 @@ func (w *world) fork() *world {
 }
 
 // call calls a core and collects its output.
-func (w *world) call(i int, f func(c *node.Node)) {
+func (w *world) call(i int, f func(c *node.Core)) {
 	if w.violation != nil {
 		return
 	}
@@ -304,7 +304,7 @@ func (w *world) settle() {
 
 func (w *world) deliver(m *node.Message) {
 	w.traceMessage("  ", m)
-	w.call(w.index(m.To), func(c *node.Node) { c.Step(w.now, *m) })
+	w.call(w.index(m.To), func(c *node.Core) { c.Step(w.now, *m) })
 }
 
 func (w *world) fail(kind Kind, format string, args ...any) {
