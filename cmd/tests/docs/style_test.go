@@ -9,7 +9,7 @@ import (
 // A reader should be able to read each page in one sitting. The generated references are exempt.
 func TestPagesAreShort(t *testing.T) {
 	const pageWords = 2500
-	limits := map[string]int{"README.md": 1400, "docs/internals/TESTING.md": 5000}
+	limits := map[string]int{"README.md": 1400, "CONTRIBUTING.md": 1200, "docs/internals/TESTING.md": 5000}
 	for _, path := range userPages(t) {
 		limits[path] = pageWords
 	}

@@ -19,7 +19,7 @@ const (
 	separator = " = "
 	// variable makes Check add the pins that are missing.
 	variable = "TEST_ADD_PINS"
-	header   = "# Other versions depend on these values. Before you change a line, read Formats in CONTRIBUTING.md.\n"
+	header   = "# Other versions depend on these values. Before you change a line, read docs/internals/FORMATS.md.\n"
 )
 
 // Set has the current value of each name. Values are compared in the form that [fmt.Sprint] gives.
@@ -68,7 +68,7 @@ func Check(t testing.TB, current Set) {
 
 // compare describes each difference, and what to do about it.
 func compare(pinned, current Set) (differences []string) {
-	const advice = "other versions depend on it, so see Formats in CONTRIBUTING.md"
+	const advice = "other versions depend on it, so see docs/internals/FORMATS.md"
 	for name, want := range pinned {
 		got, exists := current[name]
 		switch {
