@@ -1,5 +1,6 @@
 """Gateways, load balancers, and calls that fail on their way to a healthy agent."""
 
+import contextlib
 import http.client
 import itertools
 import socket
@@ -30,7 +31,7 @@ class Handler(BaseHTTPRequestHandler):
             self.wfile.write(page) if page else self.rfile.read()
             return
         if gateway.balances_requests or not hasattr(self, "agent"):
-            self.agent = next(gateway.agents)
+            self.agent = gateway.choose(self.path, body)
         upstream = http.client.HTTPConnection(self.agent)
         upstream.request(self.command, gateway.rewrite(self.path), body, dict(self.headers, Host=self.agent))
         response = upstream.getresponse()
@@ -49,6 +50,7 @@ class Gateway(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.client = dmutex.Client(self.address)
         self.agents = itertools.repeat(agent)
+        self.choose = lambda path, body: next(self.agents)
         self.balances_requests = True  # Otherwise, each connection stays with its agent.
         self.rewrite = lambda path: path
         self.pages = {}  # The raw response to each call that is not forwarded. An empty one never arrives.
@@ -142,6 +144,33 @@ def test_a_load_balancer_ends_a_lease(gateway, api, other, name):
         gateway.agents = itertools.cycle([api, other])
         was_lost = lease.lost.wait(5)
     assert was_lost
+
+
+def test_a_load_balancer_is_named_during_the_probes_of_another_call(gateway, api, other, name):
+    probing, proceed = threading.Event(), threading.Event()
+    probed = itertools.cycle([api, other])
+
+    def choose(path, body):
+        if path.endswith("/value"):
+            return other
+        if body != b"{}":  # A renewal has a secret, and a probe has none.
+            return api
+        if not probing.is_set():
+            probing.set()
+            proceed.wait(10)
+        return next(probed)
+
+    with ThreadPoolExecutor(1) as pool, contextlib.suppress(dmutex.LockNotOwnedError):
+        with gateway.client.lock(name + "/a") as first, gateway.client.lock(name + "/b") as second:
+            gateway.choose = choose
+            call = pool.submit(first.get)
+            assert probing.wait(10)
+            with pytest.raises(dmutex.LockError) as raised:
+                second.get()
+            proceed.set()
+            errors = [call.exception(), raised.value]
+            gateway.choose = lambda path, body: api
+    assert all("is a load balancer" in str(error) for error in errors), errors
 
 
 def test_calls_without_a_lease_pass_a_load_balancer(gateway, api, other, name):

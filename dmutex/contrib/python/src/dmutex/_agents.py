@@ -218,17 +218,16 @@ class Agents:
         """Raise LoadBalancerError if the latest call for a lock reveals several agents.
 
         A new name starts the probes, during which the name must change twice more. One change
-        proves nothing, because an agent may restart under a new name.
+        proves nothing, because an agent may restart under a new name. The new name is recorded only
+        after the last probe, so concurrent calls probe too.
         """
         agent = answered.agent
         name = answered.responder
         if not name:
             return
-        previous = self._names.pop(agent, name)
-        if len(self._names) >= 2 * MAX_AGENTS:  # Addresses leave as agents are replaced.
-            self._names.clear()
-        self._names[agent] = name
-        if name == previous:
+        if len(self._names) >= 2 * MAX_AGENTS and agent not in self._names:
+            self._names.clear()  # Addresses leave as agents are replaced.
+        if name == self._names.setdefault(agent, name):
             return
         changes = 0
         for i in range(BALANCER_PROBES):
@@ -246,6 +245,7 @@ class Agents:
                 raise LoadBalancerError(
                     f"{agent} is a load balancer, but a lease must stay with one agent: "
                     "list the address of each agent instead, separated by commas", "bad_request")
+        self._names[agent] = name
 
     async def call(
         self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
