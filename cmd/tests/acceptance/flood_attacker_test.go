@@ -103,7 +103,6 @@ func floods() map[string]flood {
 		"Connections for blocking calls":            {overloads: true, run: greedy("lock", 3000, (*intruder).wait)},
 		"Long polls":                                {overloads: true, run: greedy("read", 1500, (*intruder).pollOneLock)},
 		"Watched locks":                             {overloads: true, run: greedy("read", 8, get("/v1/locks/NAME/holders"))},
-		"Confirmations for `/leaderz`":              {overloads: true, run: greedy("lock", 1500, (*intruder).confirm)},
 		"Requests for the slots of semaphores":      {overloads: true, run: greedy("lock", 500, (*intruder).waitForSlots)},
 		"Inspections and lists of jobs":             {overloads: true, run: greedy("read", 200, get("/v1/cluster?lock=NAME", "/v1/jobs", "/v1/locks/NAME"))},
 		"Cached inspections":                        {overloads: true, run: greedy("read", 20, get("/v1/cluster?cached&lock=NAME"))},
@@ -322,8 +321,6 @@ func (in *intruder) pollOneLock() {
 	const noHolders = "e3b0c44298fc1c149afbf4c8"
 	in.call(http.MethodGet, "/v1/locks/"+in.prefix+"/holders?index="+noHolders, "")
 }
-
-func (in *intruder) confirm() { in.post(in.newName(), "confirm", "{}") }
 
 func (in *intruder) force() {
 	in.post(in.newName(), "force", `{"who":"intruder","lease_id":"n2.18f4813aca9cd223.a8585c2ef816b91f.1.1"}`)

@@ -145,18 +145,11 @@ func leaseRouteRows() []row {
 			o.call(200, "POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: 1})
 			o.abandon("POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: longWaitMS})
 		}},
-		{"POST confirm, GET /leaderz", "a local leader, a confirmed one, and none", func(o *op) {
+		{"GET /leaderz", "a local leader, and none", func(o *op) {
 			lease := o.acquire(wire.AcquireRequest{})
 			o.call(200, "GET /leaderz?lock="+o.name, nil)
 			o.release(lease)
 			o.call(503, "GET /leaderz?lock="+o.name, nil)
-			local := &http.Transport{DialContext: o.hosts["agent"].Dial}
-			defer local.CloseIdleConnections()
-			defer o.meanwhile(func() {
-				check := decode[wire.Confirmation](o, o.exchange(local, 200, "POST confirm", wire.Confirmation{}, nil))
-				o.exchange(local, 200, "POST confirm", check, nil)
-			})()
-			o.poll(200, "GET /leaderz?lock="+o.name, nil)
 		}},
 	}
 }
@@ -302,7 +295,7 @@ func refusalRows() []row {
 		{"POST acquire", "a malformed body", func(o *op) { o.call(400, "POST acquire", o.name) }},
 	}
 	for _, route := range []string{
-		"POST renew", "POST watch", "POST release", "POST confirm", "POST begin", "POST finish", "POST forget", "POST force", "POST step-down",
+		"POST renew", "POST watch", "POST release", "POST begin", "POST finish", "POST forget", "POST force", "POST step-down",
 		"PUT value",
 	} {
 		rows = append(rows, row{route, "an empty body", func(o *op) { o.call(400, route, nil) }})

@@ -35,7 +35,6 @@ func mutants() []mutant {
 		{"a late delegated write is accepted", api + "delegation.go", "unused && sequence == i.Latest", "unused"},
 		{"a delegated read stops no late write", api + "delegation.go", "i.Latest++\n\t\treturn nil", "return nil"},
 		{"a repeated delegated write is retried", api + "delegation.go", "sequence != 0 && !unused", "false"},
-		{"a half-close cancels the call", api + "halfclose.go", "if !p.probe() {", "if close(p.probed); true {"},
 		{"a reserved connection leaks", api + "table.go", "if l.terms.Polls {\n\t\tt.conns.add(l.prefix, -1)", "if l.terms.Polls && l.reported {\n\t\tt.conns.add(l.prefix, -1)"},
 		{"a prefix has no share", api + "share.go", `return prefix == "" ||`, "return true ||"},
 		{"a revoked token keeps its leases", api + "revocation.go", "l.shorten(l.ttl())", ""},

@@ -26,8 +26,8 @@
 //   - within 2 seconds after the agent has noticed that it has no quorum
 //
 // A waiter returns to the agent on its own host as soon as that agent is ready again. If it has
-// acquired the lock by then, its lease stays with the remote agent. The Client then confirms the
-// lease to the local agent, so that /leaderz reports the leader on the right host.
+// acquired the lock by then, its lease stays with the remote agent. No agent then reports that
+// lease at /leaderz.
 //
 // All calls under a lease go to the socket, or the IP address and port, that granted it. If that
 // agent stays down, the lease ends at its deadline. Each IP address must therefore belong to one

@@ -75,34 +75,3 @@ func (a *acquisition) awaitLocal(ctx context.Context) agent {
 	}
 	return agent{}
 }
-
-// needsConfirmation reports whether the lease is exclusive and comes from a remote agent. A local
-// agent then does not know that the leader runs on its host.
-func (a *acquisition) needsConfirmation() bool {
-	exclusive := !a.opts.Shared && a.opts.Limit == 0
-	return exclusive && !a.local && a.client.agents.hasSeveral()
-}
-
-// keepConfirming answers the checks of /leaderz at the local agent, for an exclusive lease that a
-// remote agent has granted. It returns when the lease ends.
-func (l *Lease) keepConfirming() {
-	for pause := firstWatchDelay; async.Sleep(l.ctx, pause); pause = localPause {
-		for _, local := range l.client.agents.locals() {
-			l.confirmAt(local)
-		}
-	}
-}
-
-// confirmAt makes one confirm call after another, until a call fails or the lease is not valid.
-func (l *Lease) confirmAt(local agent) {
-	// The lease is checked after each response, so each call proves that the lease was valid after
-	// the check of /leaderz had begun.
-	body := new(wire.Confirmation) // Each response becomes the next request.
-	for l.Remaining() > 0 {
-		began := time.Now()
-		if l.client.callLease(l.ctx, local, l.name, "confirm", *body, body, failoverTimeout) != nil {
-			return
-		}
-		async.Sleep(l.ctx, minRenewInterval-time.Since(began))
-	}
-}

@@ -165,9 +165,6 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 		}
 		if lease != nil {
 			lease.start(ctx)
-			if a.needsConfirmation() {
-				go lease.keepConfirming()
-			}
 			return lease, nil
 		}
 		a.noteSilence(err)

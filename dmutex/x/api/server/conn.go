@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"container/list"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -46,6 +47,13 @@ type conn struct {
 	anonymous     *list.Element // The entry in connLimiter.anonymous, or nil.
 	authenticated bool
 	prefix        string // The prefix whose share an authenticated connection counts against.
+}
+
+// connKey is the context key of a request's connection.
+type connKey struct{}
+
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, conn)
 }
 
 // connOf returns the connection of a request, or nil. Some tests have no connection.
@@ -123,6 +131,13 @@ func closeWrite(c net.Conn) error {
 func refuseInPlainText(to net.Conn, code int, text string) {
 	accepts(to, fmt.Appendf(nil, "HTTP/1.0 %d %s\r\nContent-Length: %d\r\n\r\n%s\n",
 		code, http.StatusText(code), len(text)+1, text))
+}
+
+// accepts writes data, and reports whether that has succeeded.
+func accepts(conn net.Conn, data []byte) bool {
+	_ = conn.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does Write.
+	_, err := conn.Write(data)
+	return err == nil
 }
 
 // lineCounter counts the lines since the last empty line. It does not know where a request begins,

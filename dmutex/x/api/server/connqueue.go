@@ -48,9 +48,6 @@ func (c *conn) awaitConnQueue(first []byte) error {
 		_ = c.socket.SetWriteDeadline(time.Now().Add(headerTimeout)) // If this fails, so does the write.
 	}
 	switch {
-	case in.halfClosed && !c.usesTLS():
-		free()
-		return c.refuse(admission.Overloaded(""), false)
 	case in.left:
 		free()
 		return io.EOF

@@ -29,7 +29,7 @@
 //
 // GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holders.go).
 // GET /leaderz reports to a load balancer whether a caller on this host holds a lock exclusively
-// (leader.go).
+// through this agent (leader.go).
 //
 // # Inspecting the cluster
 //

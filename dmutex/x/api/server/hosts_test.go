@@ -20,7 +20,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -58,7 +57,7 @@ func (h *hosts) addr(host string) string { return h.net.Machine(host).Addr(apiPo
 
 func (h *hosts) serve(host string) {
 	cfg := h.configOf(host)
-	cfg.Tokens, cfg.AnyHost, cfg.Hostname = h.tokens, true, host
+	cfg.Tokens, cfg.AnyHost = h.tokens, true
 	h.agents[host] = h.startAgent(host, cfg)
 }
 
@@ -270,7 +269,9 @@ func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
 		select {
 		case lease := <-chosen:
 			sleep(100 * time.Millisecond)
-			h.wantLeaders("after the handoff", "n01")
+			if lease.Agent() == h.addr("n01") {
+				t.Error("the successor has moved to its local agent")
+			}
 			_ = lease.Unlock(t.Context())
 			_ = (<-other).Unlock(t.Context())
 		case lease := <-other:
@@ -334,61 +335,17 @@ func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
 	})
 }
 
-func TestLeaderWithARemoteLeaseIsFoundOnItsOwnHost(t *testing.T) {
-	testsize.LeaveToCI(t)
-	for what, end := range map[string]func(*hosts, *lab.Process, *client.Lease) (undo func()){
-		"it unlocks": func(h *hosts, _ *lab.Process, l *client.Lease) func() {
-			_ = l.Unlock(h.t.Context())
-			return func() {}
-		},
-		"it is killed": func(_ *hosts, p *lab.Process, _ *client.Lease) func() { p.Kill(); return func() {} },
-		"it is paused": func(_ *hosts, p *lab.Process, _ *client.Lease) func() { return p.Pause() },
-		"it is partitioned": func(h *hosts, _ *lab.Process, _ *client.Lease) func() {
-			h.net.Set("n01", "n02", lab.Link{Cut: true})
-			return h.net.Heal
-		},
-	} {
-		t.Run(what, func(t *testing.T) {
-			onHosts(t, func(t *testing.T, h *hosts) {
-				start, process := h.stop("n01"), h.net.Machine("n01").Start()
-				c := h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: process.Dial})
-				// As in "dmutex lock", the context of this lease does not end at its deadline.
-				lease, err := c.Lock(t.Context(), "x", client.Options{Process: wire.Process{PID: 2}})
-				if err != nil {
-					t.Fatal(err)
-				}
-				h.wantLeaders("while the local agent is down")
-				for range 2 {
-					start()
-					sleep(300 * time.Millisecond)
-					h.wantLeaders("after the start of the local agent", "n01")
-					sleep(3 * confirmPollTime)
-					h.wantLeaders("after several polls", "n01")
-					start = h.stop("n01")
-				}
-				start()
-				sleep(time.Second)
-				undo := end(h, process, lease)
-				next := h.lock(h.caller("n03", client.Config{}), "x")
-				h.wantLeaders("when the next leader has the lock", "n03")
-				undo()
-				h.wantLeaders("after the fault", "n03")
-				_, _ = next.Unlock(t.Context()), lease.Unlock(t.Context())
-				if sleep(testTTL); len(h.agents["n01"].confirmers.locks) != 0 {
-					t.Error("the agent still expects a confirmation")
-				}
-			})
-		})
-	}
-}
-
-func TestOnlyALocalCallerCanConfirmALease(t *testing.T) {
+func TestLeaderCheckDoesNotKnowTheLeasesOfOtherAgents(t *testing.T) {
 	onHosts(t, func(t *testing.T, h *hosts) {
-		request, _ := http.NewRequest(http.MethodPost, "http://"+h.addr("n01")+"/v1/locks/x/confirm", strings.NewReader("{}"))
-		request.Header.Set("Authorization", "Bearer "+testToken)
-		response, err := (&http.Transport{DialContext: h.net.Machine("web").Start().Dial, DisableKeepAlives: true}).RoundTrip(request)
-		if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusBadRequest {
-			t.Errorf("got %v and %v, want the status 400", response, err)
+		start := h.stop("n01")
+		lease := h.lock(h.caller("n01", client.Config{}), "x")
+		start()
+		for range 3 {
+			sleep(testTTL)
+			h.wantLeaders("with a holder on n01 whose lease is from " + lease.Agent())
+		}
+		if err := lease.Unlock(t.Context()); err != nil {
+			t.Error(err)
 		}
 	})
 }

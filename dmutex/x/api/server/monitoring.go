@@ -30,8 +30,7 @@ func (s *Server) monitoringConns() int { return max(2, min(maxMonitoringConns, s
 // It returns nil when the caller closes the listener. Shutdown does not affect it.
 func (s *Server) ServeMonitoring(listener net.Listener) error {
 	m := &monitoring{server: s, scrapes: make(chan struct{}, s.monitoringConns()/2)}
-	server := newLimitedServer(allowHalfClose(checkOrigin(m, func() bool { return true })), s.monitoringConns, nil,
-		&s.cfg)
+	server := newLimitedServer(checkOrigin(m, func() bool { return true }), s.monitoringConns, nil, &s.cfg)
 	// Otherwise a client could occupy its connection with requests whose responses it never reads.
 	server.SetKeepAlivesEnabled(false)
 	defer func() { _ = server.Close() }()

@@ -104,7 +104,6 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/renew":   {&wire.RenewRequest{}, &wire.LeaseResponse{}},
 		"/watch":   {&wire.WatchRequest{}, &wire.LeaseResponse{}},
 		"/release": {&wire.ReleaseRequest{}, &wire.ReleaseResponse{}},
-		"/confirm": {&wire.Confirmation{}, &wire.Confirmation{}},
 		"/begin":   {&wire.BeginRequest{}, &wire.BeginResponse{}},
 		"/finish":  {&wire.FinishRequest{}, &struct{}{}},
 		"/forget":  {&struct{}{}, &struct{}{}},

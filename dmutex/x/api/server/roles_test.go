@@ -30,7 +30,6 @@ func permissions() map[string]string {
 		"POST /v1/locks/{name}/renew":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/watch":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/release":      "-YY -YY --- .YY .-- .",
-		"POST /v1/locks/{name}/confirm":      "-YY -YY --- ... .-- .",
 		"POST /v1/locks/{name}/begin":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/finish":       "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/forget":       "-YY -YY --- .YY .-- .",
@@ -145,7 +144,7 @@ func TestRoutesAndOpenAPIHaveTheExpectedRoles(t *testing.T) {
 			want[request] = "none"
 		}
 	}
-	for _, to := range (&Server{pools: newPools(1)}).newRoutes() {
+	for _, to := range (&Server{pools: newPools()}).newRoutes() {
 		served[to.method+" "+to.path] = to.role.String()
 	}
 	spec := readSpec(t)

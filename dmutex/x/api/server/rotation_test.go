@@ -3,11 +3,9 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,7 +16,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
@@ -196,71 +193,4 @@ func TestPreviousCAIsTrustedUntilTheAgentHasLeftIt(t *testing.T) {
 			t.Errorf("step %d, %+v: got %s", i, step, got)
 		}
 	}
-}
-
-// confirmForever answers the checks at the agent of a host without having a lease.
-func (h *hosts) confirmForever(ctx context.Context, host, token string) {
-	transport := &http.Transport{DialContext: h.net.Machine(host).Start().Dial}
-	defer transport.CloseIdleConnections()
-	var check wire.Confirmation
-	for ctx.Err() == nil {
-		body := strings.NewReader(fmt.Sprintf(`{"check":%d}`, check.Check))
-		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+h.addr(host)+"/v1/locks/x/confirm", body)
-		request.Header.Set("Authorization", "Bearer "+token)
-		if response, err := transport.RoundTrip(request); err == nil {
-			_ = json.NewDecoder(response.Body).Decode(&check)
-			_ = response.Body.Close()
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
-func TestRetiredTokenCannotPoseAsTheLeader(t *testing.T) {
-	for _, steps := range []string{"revoke confirm", "confirm revoke"} {
-		t.Run(steps, func(t *testing.T) {
-			onHosts(t, func(t *testing.T, h *hosts) {
-				h.setTokens(testToken, nextToken)
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				leader := h.lock(h.caller("n03", client.Config{}), "x")
-				for step := range strings.FieldsSeq(steps) {
-					if step == "revoke" {
-						h.setTokens(testToken)
-					} else {
-						go h.confirmForever(ctx, "n01", nextToken)
-					}
-					sleep(100 * time.Millisecond)
-				}
-				for range 3 {
-					h.wantLeaders("with a leader", "n03")
-					sleep(time.Second)
-				}
-				_ = leader.Unlock(t.Context())
-				h.wantLeaders("without a leader")
-			})
-		})
-	}
-}
-
-func TestLeaderWithARemoteLeaseIsFoundDuringARotation(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
-		file := filepath.Join(t.TempDir(), "token")
-		writeFile(t, file, testToken)
-		start := h.stop("n01")
-		leader := h.lock(h.caller("n01", client.Config{TokenFile: file}), "x")
-		start()
-		sleep(2 * testTTL)
-		for i, step := range []func(){
-			func() { h.setTokens(nextToken) },
-			func() { writeFile(t, file, nextToken) },
-			func() { h.stop("n01")(); sleep(time.Second) },
-		} {
-			step()
-			for range 20 {
-				h.wantLeaders(fmt.Sprint("after step ", i), "n01")
-				sleep(500 * time.Millisecond)
-			}
-		}
-		_ = leader.Unlock(t.Context())
-	})
 }

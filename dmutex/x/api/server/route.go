@@ -54,7 +54,6 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/renew", access.RoleLock, oneLease, withBody(validateRenew, s.renew)},
 		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.watch)},
 		{post, lockPattern + "/release", access.RoleLock, oneLease, withBody(validateRelease, s.release)},
-		{post, lockPattern + "/confirm", access.RoleLock, oneLease, s.serveConfirm},
 		{post, lockPattern + "/begin", access.RoleLock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", access.RoleLock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", access.RoleLock, oneLease, withStorage(s, writes, validateNothing, s.forget)},

@@ -33,8 +33,6 @@ const (
 	screenFrom = 32
 	// maxScreenedBytes limits the input that the screen reads for one request.
 	maxScreenedBytes = 4 << 10
-	// halfCloseTime is how long a caller that has shut down its sending side may wait for a permit.
-	halfCloseTime = 250 * time.Millisecond
 )
 
 // screening is the state of one connection's screen. Only the connection's goroutine changes it.
@@ -124,9 +122,7 @@ type screenedInput struct {
 	data   []byte // All input so far.
 	offset int    // The length of the part of data that Read has returned.
 
-	// These fields say why await has failed, unless its time has run out.
-	left       bool // The peer has closed the connection.
-	halfClosed bool // The peer closed within halfCloseTime, perhaps only its sending side.
+	left bool // The peer has closed the connection while await was blocking.
 
 	mu    sync.Mutex // It keeps wake from setting a deadline after await has returned.
 	woken chan struct{}
@@ -164,10 +160,8 @@ func (in *screenedInput) wake() {
 	_ = in.conn.SetReadDeadline(time.Now()) // If this fails, so does the read.
 }
 
-// await reads while it waits, so that a peer that has left gets no permit. A peer that has closed
-// only its sending side looks the same, so it waits for halfCloseTime at most.
+// await reads while it waits, so that a peer that has left gets no permit.
 func (in *screenedInput) await(timeout time.Duration) bool {
-	began := time.Now()
 	defer in.resetDeadline()
 	if in.setDeadline(timeout) {
 		return true
@@ -179,12 +173,7 @@ func (in *screenedInput) await(timeout time.Duration) bool {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return async.IsClosed(in.woken)
 	}
-	rest := min(timeout, halfCloseTime) - time.Since(began)
-	if rest > 0 && async.Wait(rest, in.woken) {
-		return true
-	}
 	in.left = true
-	in.halfClosed = rest > 0
 	return false
 }
 

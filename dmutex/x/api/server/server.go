@@ -62,8 +62,6 @@ type Config struct {
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
 	IsOwnIP func(netip.Addr) bool
-	// Hostname is the name that callers on the agent's host report as their host.
-	Hostname string
 	// Log receives the server's log.
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
@@ -98,7 +96,6 @@ type Server struct {
 	cache      *inspectionCache
 	liveness   liveness
 
-	confirmers  confirmers
 	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
 
 	stop        atomic.Pointer[stopMode] // It is nil until the server begins to stop.
@@ -116,8 +113,7 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log, clock: cfg.Clock}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log, cfg.Node)
 	s.unadmitted = newPermits(maxUnadmitted, cfg.Clock)
-	s.pools = newPools(cfg.MaxLeases)
-	s.confirmers.locks = make(map[string]*confirmer)
+	s.pools = newPools()
 	s.cache = newInspectionCache(cfg.Node)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
@@ -138,7 +134,7 @@ func (s *Server) RequiresToken() bool { return s.auth.requiresToken() }
 // [Server.ServeMounted].
 func (s *Server) Handler() http.Handler {
 	anyHost := func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }
-	return allowHalfClose(checkOrigin(http.HandlerFunc(s.dispatch), anyHost))
+	return checkOrigin(http.HandlerFunc(s.dispatch), anyHost)
 }
 
 // limitBody sets a deadline for reading the body of every request. net/http reads whatever a

@@ -65,23 +65,22 @@ func errShareUsedUp(prefix, resource string) *status.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	turns, watches, confirmations, cached, pages, slots, exits, updates, scans, inspections, actions pool
+	turns, watches, cached, pages, slots, exits, updates, scans, inspections, actions pool
 }
 
 // newPools returns the pools of a server. A unit that lingers after its call limits a rate, or
 // accounts for a resource that outlasts the call.
-func newPools(maxLeases int) *pools {
+func newPools() *pools {
 	return &pools{
-		turns:         pool{resource: "processor time", limit: maxTurns},
-		watches:       pool{resource: "watched locks", limit: proxy.MaxWatches, linger: proxy.WatchLinger},
-		confirmations: pool{resource: "confirmed locks", limit: maxLeases, linger: confirmPollTime + confirmTimeout},
-		cached:        pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
-		pages:         pool{resource: "responses to status pages", limit: 16},
-		slots:         pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
-		exits:         pool{resource: "waits for the exit of a process", limit: maxExitWatches},
-		updates:       pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
-		scans:         pool{resource: "reads of values", limit: proxy.MaxScans},
-		inspections:   pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},
+		turns:       pool{resource: "processor time", limit: maxTurns},
+		watches:     pool{resource: "watched locks", limit: proxy.MaxWatches, linger: proxy.WatchLinger},
+		cached:      pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
+		pages:       pool{resource: "responses to status pages", limit: 16},
+		slots:       pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
+		exits:       pool{resource: "waits for the exit of a process", limit: maxExitWatches},
+		updates:     pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
+		scans:       pool{resource: "reads of values", limit: proxy.MaxScans},
+		inspections: pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},
 		actions: pool{
 			resource: "forced unlocks and step-downs",
 			limit:    proxy.MaxActions,

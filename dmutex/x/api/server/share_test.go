@@ -87,7 +87,6 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 		"polling":       {999, 96, 40, post("PREFIXNNNN/acquire", `{"secret":"0123456789abcdef","poll_ms":9}`), "32 16 8"},
 		"long polls":    {999, 96, 40, get("/v1/locks/PREFIX/holders?index=" + indexOf(nil)), "16 8 4"},
 		"watched locks": {999, 2000, 140, get("/v1/locks/PREFIXNNNN/holders"), "128 64 32"},
-		"confirmations": {32, 600, 40, post("PREFIXNNNN/confirm", "{}"), "16 8 4"},
 		"cached":        {32, 600, 6, get("/v1/cluster?cached&lock=PREFIXNNNN"), "4 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +94,6 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 				sleep(0)
 				s.server.cfg.MaxLeases = test.leases
 				s.server.cfg.MaxConns = func() int { return test.conns }
-				s.server.pools.confirmations.limit = test.leases
 				s.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
 				var got []string
 				for _, prefix := range strings.Fields("a b c")[:len(strings.Fields(test.want))] {
@@ -118,7 +116,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 
 func wantEmptyPools(t *testing.T, all *pools) {
 	t.Helper()
-	for _, p := range []*pool{&all.confirmations, &all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
+	for _, p := range []*pool{&all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
 		p.mu.Lock()
 		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
 			t.Errorf("the pool of %s is not empty", p.resource)

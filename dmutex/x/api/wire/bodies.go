@@ -72,13 +72,6 @@ type Process struct {
 	Namespace uint64 `json:"namespace,omitempty"`
 }
 
-// Confirmation is the body of POST /v1/locks/{name}/confirm, and of its response. With that call, a
-// holder whose lease is from a remote agent answers the checks of /leaderz at its local agent.
-type Confirmation struct {
-	// Check is the number of the latest check. A request repeats the number of the previous response.
-	Check int64 `json:"check,omitempty"`
-}
-
 // RenewRequest is the body of POST /v1/locks/{name}/renew.
 type RenewRequest struct {
 	// Secret identifies the lease.
