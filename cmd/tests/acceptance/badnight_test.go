@@ -28,10 +28,10 @@ type outcome struct {
 type badNight struct {
 	first, others string // The shell commands of the job on h1, and on the other hosts.
 	flags         []string
-	before        func(*site)           // It runs before the job starts.
-	during        func(*site, *program) // It runs while the job on h1 waits, before the command first.
-	after         func(*site)           // It runs once the job on h1 may end.
-	late          bool                  // The others start after h1 has exited.
+	before        func(*cluster)           // It runs before the job starts.
+	during        func(*cluster, *program) // It runs while the job on h1 waits, before the command first.
+	after         func(*cluster)           // It runs once the job on h1 may end.
+	late          bool                     // The others start after h1 has exited.
 
 	runs   int
 	h1     outcome
@@ -62,21 +62,21 @@ func badNights() map[string]badNight {
 			runs: 1, h1: outcome{status: -1}, rest: [2]outcome{usedUp, usedUp}, states: "unknown",
 		},
 		"its machine is partitioned": {
-			first: forever, during: func(s *site, _ *program) { s.Faults().Isolate("h1") },
+			first: forever, during: func(c *cluster, _ *program) { c.Faults().Isolate("h1") },
 			runs: 2, h1: outcome{70, "lost nightly"}, states: "unknown succeeded",
 		},
 		"its agent dies": {
-			first: forever, during: func(s *site, _ *program) { s.kill("h1") }, runs: 2, h1: outcome{70, "the agent is gone"}, states: "unknown succeeded",
+			first: forever, during: func(c *cluster, _ *program) { c.kill("h1") }, runs: 2, h1: outcome{70, "the agent is gone"}, states: "unknown succeeded",
 		},
 		"its agent is stopped for good": {
-			first: forever, during: func(s *site, _ *program) { s.retire("h1") }, runs: 2, h1: outcome{70, "shutting down"}, states: "failed succeeded",
+			first: forever, during: func(c *cluster, _ *program) { c.retire("h1") }, runs: 2, h1: outcome{70, "shutting down"}, states: "failed succeeded",
 		},
-		"most disks are full": {before: (*site).fillDisks, h1: full, rest: [2]outcome{full, full}},
+		"most disks are full": {before: (*cluster).fillDisks, h1: full, rest: [2]outcome{full, full}},
 		"the disks fill up during the job": {
-			during: func(s *site, _ *program) { s.fillDisks() },
-			after: func(s *site) {
+			during: func(c *cluster, _ *program) { c.fillDisks() },
+			after: func(c *cluster) {
 				time.Sleep(2 * ttl)
-				s.sh("rm h2/ballast h3/ballast")
+				c.sh("rm h2/ballast h3/ballast")
 			},
 			runs: 1, states: "succeeded",
 		},
@@ -85,16 +85,16 @@ func badNights() map[string]badNight {
 }
 
 // cutPower stops h1 and its job without closing a connection.
-func cutPower(s *site, job *program) {
-	s.Faults().Isolate("h1")
-	s.must(job.Kill())
-	s.kill("h1")
+func cutPower(c *cluster, job *program) {
+	c.Faults().Isolate("h1")
+	c.must(job.Kill())
+	c.kill("h1")
 }
 
 // fillDisks fills the file systems of h2 and h3, including the last pages of their logs.
-func (s *site) fillDisks() {
-	s.sh("! cat /dev/zero >h2/ballast; ! cat /dev/zero >h3/ballast")
-	for i := 0; s.dmutex("h1", "value", "filler", "--set", fmt.Sprint(i)).wait() == 0; i++ {
+func (c *cluster) fillDisks() {
+	c.sh("! cat /dev/zero >h2/ballast; ! cat /dev/zero >h3/ballast")
+	for i := 0; c.dmutex("h1", "value", "filler", "--set", fmt.Sprint(i)).wait() == 0; i++ {
 	}
 }
 
@@ -104,34 +104,34 @@ func TestBadNights(t *testing.T) {
 	for name, night := range badNights() {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := newSite(t, setup{ttl: ttl})
+				c := newConfiguredHosts(t, hostOptions{ttl: ttl})
 				for _, host := range []string{"h2", "h3"} {
-					s.sh(fmt.Sprintf("mkdir %[1]s; mount -t tmpfs -o size=128k,mode=700 tmpfs %[1]s", host))
-					t.Cleanup(func() { s.must(syscall.Unmount(s.StateDir(host), syscall.MNT_DETACH)) })
+					c.sh(fmt.Sprintf("mkdir %[1]s; mount -t tmpfs -o size=128k,mode=700 tmpfs %[1]s", host))
+					t.Cleanup(func() { c.must(syscall.Unmount(c.StateDir(host), syscall.MNT_DETACH)) })
 				}
-				s.found(hosts(3), hosts(3)...)
-				s.awaitReadyz(hosts(3)...)
-				night.run(s)
+				c.found(hosts(3), hosts(3)...)
+				c.awaitReadyz(hosts(3)...)
+				night.run(c)
 			})
 		})
 	}
 }
 
-func (n *badNight) run(s *site) {
-	journal := newJournal(s.t)
-	wait, proceed := newGate(s.t)
+func (n *badNight) run(c *cluster) {
+	journal := newJournal(c.t)
+	wait, proceed := newGate(c.t)
 	daily := fmt.Sprintf("0 %d * * *", (time.Now().Hour()+12)%24) // The test may run at midnight.
 	ask := func(host, work string) *program {
 		command := []string{"--", "sh", "-c", journal.writerFunc(host) + "; say in; " + work}
-		return s.lock(host, "nightly", slices.Concat([]string{"--once", daily, "--retry-delay", "2s"}, n.flags, command)...)
+		return c.lock(host, "nightly", slices.Concat([]string{"--once", daily, "--retry-delay", "2s"}, n.flags, command)...)
 	}
 	if n.before != nil {
-		n.before(s)
+		n.before(c)
 	}
 	first := ask("h1", wait+"; "+n.first)
 	if n.runs > 0 {
-		poll.Until(s.t, patience, "the job on h1", func() bool { return journal.has("h1", 0) })
-		expect(s.t, s.jobStates("h2") == "running", "dmutex jobs shows that the job is running")
+		poll.Until(c.t, patience, "the job on h1", func() bool { return journal.has("h1", 0) })
+		expect(c.t, c.jobStates("h2") == "running", "dmutex jobs shows that the job is running")
 	}
 	if n.late {
 		proceed()
@@ -139,21 +139,21 @@ func (n *badNight) run(s *site) {
 	}
 	others := []*program{ask("h2", n.others), ask("h3", n.others)}
 	if n.during != nil {
-		n.during(s, first)
+		n.during(c, first)
 	}
 	proceed()
 	if n.after != nil {
-		n.after(s)
+		n.after(c)
 	}
 	slices.SortFunc(others, func(a, b *program) int { return a.wait() - b.wait() })
 	for i, want := range []outcome{n.h1, n.rest[0], n.rest[1]} {
 		p := append([]*program{first}, others...)[i]
 		p.want(want.status)
 		right := strings.Contains(p.output(), want.prints) && (p.output() == "") == (want.prints == "")
-		expect(s.t, right, "the caller exits with %d, and prints %q", p.Status(), p.output())
+		expect(c.t, right, "the caller exits with %d, and prints %q", p.Status(), p.output())
 	}
-	runs, states := len(journal.entries(s.t)), s.jobStates("h2")
-	expect(s.t, runs == n.runs && states == n.states, "the job has run %d times, and dmutex jobs shows %q", runs, states)
+	runs, states := len(journal.entries(c.t)), c.jobStates("h2")
+	expect(c.t, runs == n.runs && states == n.states, "the job has run %d times, and dmutex jobs shows %q", runs, states)
 }
 
 // jobStates returns the states of the runs that "dmutex jobs nightly" shows, oldest first.

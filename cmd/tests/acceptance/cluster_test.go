@@ -16,15 +16,24 @@ import (
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
 
-// cluster is a fleet of agents and the programs that use them. All of them end with the test.
+// cluster is the harness of this package: a fleet of agents and the programs that use them. All of
+// them end with the test. [startCluster] configures the agents with flags, and
+// [startConfiguredHosts] with files, as an operator does.
 type cluster struct {
 	*fleet.Fleet
 
-	t testing.TB
+	t         testing.TB
+	dir       string // A temporary directory for the files of the test.
+	hostsFile string // The /etc/hosts of the hosts, if it is replaced.
+
+	// Only newConfiguredHosts sets these fields. A change applies from the next start of an agent.
+	options hostOptions
+	stateOf map[string]string // The hosts that use the state directory of another host.
+	jobs    *jobs
 }
 
-// start starts a cluster, and waits until all members can acquire locks.
-func start(t testing.TB, cfg fleet.Config) *cluster {
+// startCluster starts a cluster, and waits until all members can acquire locks.
+func startCluster(t testing.TB, cfg fleet.Config) *cluster {
 	t.Helper()
 	c := newCluster(t, cfg)
 	c.startAll()
@@ -42,15 +51,9 @@ func needsHosts(t *testing.T) {
 // startHosts starts three members, each on a host of its own.
 func startHosts(t testing.TB) *cluster {
 	t.Helper()
-	return start(t, fleet.Config{
+	return startCluster(t, fleet.Config{
 		Members: fleet.Names(3), Network: fleet.Hosts, Flags: func(string) []string { return []string{"--insecure"} },
 	})
-}
-
-// startMembers starts a cluster of n members.
-func startMembers(t testing.TB, n int) *cluster {
-	t.Helper()
-	return start(t, fleet.Config{Members: fleet.Names(n)})
 }
 
 // newCluster returns a cluster without starting any agent.
@@ -62,8 +65,15 @@ func newCluster(t testing.TB, cfg fleet.Config) *cluster {
 			t.Fatal(err)
 		}
 	}
-	return &cluster{Fleet: fleet.NewForTest(t, cfg), t: t}
+	dir := t.TempDir() // It must be removed after the agents have ended.
+	return &cluster{Fleet: fleet.NewForTest(t, cfg), t: t, dir: dir, hostsFile: cfg.HostsFile}
 }
+
+// newHostsFile returns a path for [fleet.Config.HostsFile].
+func newHostsFile(t testing.TB) string { return filepath.Join(t.TempDir(), "hosts") }
+
+// path returns the path of a file in the directory of the test.
+func (c *cluster) path(parts ...string) string { return filepath.Join(c.dir, filepath.Join(parts...)) }
 
 func (c *cluster) startAll() {
 	c.t.Helper()

@@ -30,7 +30,7 @@ func TestCommandSpeed(t *testing.T) {
 	}
 	var clusters []*cluster
 	for _, program := range programs {
-		clusters = append(clusters, start(t, fleet.Config{Members: fleet.Names(3), ProgramOn: func(string) []string { return []string{program} }}))
+		clusters = append(clusters, startCluster(t, fleet.Config{Members: fleet.Names(3), ProgramOn: func(string) []string { return []string{program} }}))
 	}
 	took, cpu, freed := make([][]time.Duration, len(clusters)), make([][]time.Duration, len(clusters)), make([][]time.Duration, len(clusters))
 	for range rounds {

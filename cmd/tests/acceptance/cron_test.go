@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -44,7 +43,8 @@ func TestCron(t *testing.T) {
 	t.Parallel()
 	seed := cmp.Or(*firstSeed, testseed.New(t))
 	t.Logf("     replay: .ci/acceptance -run 'TestCron$' -ticks %d -seed %d", *ticks, seed)
-	c := startCronHosts(t, 5, "--max-hold 20s --wait 45s", fmt.Sprintf("say in; sleep %v; say out", cronJobTime.Seconds()))
+	c := installCronJob(newCronHosts(t, hosts(5)), "--max-hold 20s --wait 45s", fmt.Sprintf("say in; sleep %v; say out", cronJobTime.Seconds()))
+	c.cluster.startBeforeTick()
 	c.random = rand.New(rand.NewPCG(seed, 0))
 	first, runs := time.Now().Truncate(time.Minute).Add(time.Minute), 0
 	for i := range *ticks {
@@ -54,17 +54,16 @@ func TestCron(t *testing.T) {
 		time.Sleep(time.Until(tick.Add(55 * time.Second)))
 		runs += c.checkTick(tick, deaths)
 	}
-	mail, _ := os.ReadFile(c.path("mail"))
+	mail, _ := os.ReadFile(c.cluster.path("mail"))
 	t.Logf("     %d ticks, %d runs; dmutex lock wrote:\n%s", *ticks, runs, mail)
 }
 
-// cronHosts is a cluster whose hosts run cron. The journal has the lines "in" and "out" of the job,
-// and a line for the exit of each "dmutex lock": "ok" if it was silent about the record, "unsure"
+// cronJob is a job in the crontab of each host. The journal has its lines "in" and "out", and a
+// line for the exit of each "dmutex lock": "ok" if it was silent about the record, "unsure"
 // if it warned that the job may run again, and "exitN" if its status N was not 0.
-type cronHosts struct {
-	*cluster
+type cronJob struct {
+	cluster *cluster
 
-	dir     string
 	journal journal
 	random  *rand.Rand
 }
@@ -76,50 +75,59 @@ func needsCron(t *testing.T) {
 	}
 }
 
-// startCronHosts starts hosts whose cron runs a shell script under "dmutex lock" with the flags.
-func startCronHosts(t testing.TB, count int, flags, job string) *cronHosts {
-	c := &cronHosts{dir: t.TempDir(), journal: newJournal(t)}
+// newCronHosts returns a cluster in which each agent boots its host, with cron.
+func newCronHosts(t testing.TB, members []string) (c *cluster) {
 	program, err := os.Executable()
-	c.cluster = newCluster(t, fleet.Config{
-		Members: hosts(count), Network: fleet.Hosts,
-		Flags: func(string) []string { return []string{"--insecure", "--ttl", "10s"} }, // A busy machine does not stall for 10 s.
+	c = newCluster(t, fleet.Config{
+		Members: members, Network: fleet.Hosts,
+		TTL:   10 * time.Second, // A busy machine does not stall for 10 s.
+		Flags: func(string) []string { return []string{"--insecure"} },
 		ProgramOn: func(host string) []string {
 			return []string{"unshare", "--uts", "--fork", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", bootScript, c.path(host), program}
 		},
 	})
 	c.must(err)
-	for _, host := range c.Nodes() {
-		say, script := c.journal.writerFunc(host), c.path(host+".sh")
-		c.must(os.WriteFile(script+".job", fmt.Appendf(nil, "%s\ncd %s\n%s\n", say, c.dir, job), 0o600))
-		c.must(os.WriteFile(script, fmt.Appendf(nil, `%s
+	return c
+}
+
+// installCronJob makes the cron of each host run a shell script under "dmutex lock" with the flags.
+// Call it before the hosts start.
+func installCronJob(cluster *cluster, flags, job string) *cronJob {
+	c := &cronJob{cluster: cluster, journal: newJournal(cluster.t)}
+	program, err := os.Executable()
+	cluster.must(err)
+	for _, host := range c.cluster.Nodes() {
+		say, script := c.journal.writerFunc(host), c.cluster.path(host+".sh")
+		c.cluster.must(os.WriteFile(script+".job", fmt.Appendf(nil, "%s\ncd %s\n%s\n", say, c.cluster.dir, job), 0o600))
+		c.cluster.must(os.WriteFile(script, fmt.Appendf(nil, `%s
 text=$(%s=1 %s lock tick --api %s --once 1m %s -- sh %s.job 2>&1) || word=exit$?
 case $text in *"may run again"*) word=unsure; esac
 say ${word:-ok}
 [ -z "$text" ] || echo "$(date +%%T) %s: $text" >>%s
-`, say, fleet.ProgramVariable, program, c.API(host), flags, script, host, c.path("mail")), 0o600))
-		c.must(os.Mkdir(c.path(host), 0o755))
-		c.must(os.WriteFile(c.path(host, "tick"), fmt.Appendf(nil, cronTable, "sh "+script, c.path("started")), 0o644))
+`, say, fleet.ProgramVariable, program, c.cluster.API(host), flags, script, host, c.cluster.path("mail")), 0o600))
+		c.cluster.must(os.Mkdir(c.cluster.path(host), 0o755))
+		c.cluster.must(os.WriteFile(c.cluster.path(host, "tick"), fmt.Appendf(nil, cronTable, "sh "+script, c.cluster.path("started")), 0o644))
 	}
+	return c
+}
+
+// startBeforeTick starts all members early in a minute.
+func (c *cluster) startBeforeTick() {
 	if next := time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)); next < 30*time.Second {
 		time.Sleep(next + time.Second) // The cluster must be ready before the first tick.
 	}
 	c.startAll()
-	return c
-}
-
-func (c *cronHosts) path(parts ...string) string {
-	return filepath.Join(c.dir, filepath.Join(parts...))
 }
 
 // since returns the lines of the journal from a time on.
-func (c *cronHosts) since(tick time.Time) []entry {
+func (c *cronJob) since(tick time.Time) []entry {
 	entries, _ := c.journal.read() // An error means that a line is incomplete.
 	return slices.DeleteFunc(entries, func(e entry) bool { return e.at.Before(tick) })
 }
 
 // await returns the first line of a tick that has the word.
-func (c *cronHosts) await(tick time.Time, word string) (found entry) {
-	poll.Until(c.t, 20*time.Second, fmt.Sprintf("the line %q in the minute %v", word, tick), func() bool {
+func (c *cronJob) await(tick time.Time, word string) (found entry) {
+	poll.Until(c.cluster.t, 20*time.Second, fmt.Sprintf("the line %q in the minute %v", word, tick), func() bool {
 		entries := c.since(tick)
 		i := slices.IndexFunc(entries, func(e entry) bool { return e.word == word })
 		if i >= 0 {
@@ -132,10 +140,10 @@ func (c *cronHosts) await(tick time.Time, word string) (found entry) {
 
 // cutPower kills some hosts at a random moment of a tick, and reboots them. It returns the time by
 // which each of them was dead.
-func (c *cronHosts) cutPower(tick time.Time) (deaths map[string]time.Time) {
-	c.must(os.WriteFile(c.path("started"), nil, 0o600))
+func (c *cronJob) cutPower(tick time.Time) (deaths map[string]time.Time) {
+	c.cluster.must(os.WriteFile(c.cluster.path("started"), nil, 0o600))
 	runner := c.await(tick, "in").who
-	others := without(c.Nodes(), []string{runner})
+	others := without(c.cluster.Nodes(), []string{runner})
 	c.random.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	victims := [][]string{{runner}, {runner}, {runner, others[0]}, others[:2], append([]string{runner}, others...)}[c.random.IntN(5)]
 	switch c.random.IntN(3) {
@@ -149,8 +157,8 @@ func (c *cronHosts) cutPower(tick time.Time) (deaths map[string]time.Time) {
 	var dying sync.WaitGroup
 	for _, host := range victims {
 		dying.Go(func() {
-			if err := c.Kill(host); err != nil {
-				c.t.Error(err)
+			if err := c.cluster.Kill(host); err != nil {
+				c.cluster.t.Error(err)
 			}
 		})
 	}
@@ -161,16 +169,16 @@ func (c *cronHosts) cutPower(tick time.Time) (deaths map[string]time.Time) {
 	}
 	for _, host := range victims {
 		time.Sleep(time.Duration(c.random.Int64N(int64(latestBoot))) / time.Duration(len(victims)))
-		c.launch(host)
+		c.cluster.launch(host)
 	}
 	return deaths
 }
 
 // checkTick checks the runs of one minute against the record, and returns their number.
-func (c *cronHosts) checkTick(tick time.Time, deaths map[string]time.Time) (runs int) {
+func (c *cronJob) checkTick(tick time.Time, deaths map[string]time.Time) (runs int) {
 	entries := c.since(tick)
-	job, err := c.Client(c.Nodes()[c.random.IntN(len(c.Nodes()))]).Job(c.t.Context(), "tick")
-	c.must(err)
+	job, err := c.cluster.Client(c.cluster.Nodes()[c.random.IntN(len(c.cluster.Nodes()))]).Job(c.cluster.t.Context(), "tick")
+	c.cluster.must(err)
 	var story []string
 	var last entry // The line "in" of the latest run.
 	var finished, acknowledged bool
@@ -179,7 +187,7 @@ func (c *cronHosts) checkTick(tick time.Time, deaths map[string]time.Time) (runs
 		case e.word == "in":
 			died := deaths[last.who].After(last.at) && deaths[last.who].Before(e.at)
 			if runs++; runs > 1 && (acknowledged || !died) {
-				c.t.Errorf("FAIL %s ran the job again after %s, which died: %t, and had recorded it: %t", e.who, last.who, died, acknowledged)
+				c.cluster.t.Errorf("FAIL %s ran the job again after %s, which died: %t, and had recorded it: %t", e.who, last.who, died, acknowledged)
 			}
 			last, finished, acknowledged = e, false, false
 			story = append(story, "run on "+e.who)
@@ -187,7 +195,7 @@ func (c *cronHosts) checkTick(tick time.Time, deaths map[string]time.Time) (runs
 			finished = true
 			story = append(story, "finished")
 		case e.word != "ok":
-			c.t.Errorf("FAIL dmutex lock on %s at %v: %s", e.who, e.at, e.word)
+			c.cluster.t.Errorf("FAIL dmutex lock on %s at %v: %s", e.who, e.at, e.word)
 		case e.who == last.who && finished && !acknowledged && !(deaths[e.who].After(last.at) && deaths[e.who].Before(e.at)):
 			acknowledged = true
 			story = append(story, "acknowledged")
@@ -195,7 +203,7 @@ func (c *cronHosts) checkTick(tick time.Time, deaths map[string]time.Time) (runs
 	}
 	run := job.LastSuccess
 	recorded := run.Host == last.who && run.Began.After(tick) && run.Began.Before(last.at) && run.Ended.After(last.at)
-	expect(c.t, finished && recorded, "%s: %d hosts died; %s; the last run is the recorded one: %t",
+	expect(c.cluster.t, finished && recorded, "%s: %d hosts died; %s; the last run is the recorded one: %t",
 		tick.Format("15:04"), len(deaths), strings.Join(story, ", "), recorded)
 	return runs
 }
@@ -225,17 +233,18 @@ func TestCronWithBadJobs(t *testing.T) {
 		{"hang kill", "cleaned exit124 exit137 exit76", "failed failed"},
 		{"die fail", "dying exit3 exit76 exit76", "unknown failed"},
 	}
-	c := startCronHosts(t, 3, "--attempts 2 --max-hold 5s", badJob)
+	c := installCronJob(newCronHosts(t, hosts(3)), "--attempts 2 --max-hold 5s", badJob)
+	c.cluster.startBeforeTick()
 	first := time.Now().Truncate(time.Minute).Add(time.Minute)
 	for i := range *ticks {
 		tick, want := first.Add(time.Duration(i)*time.Minute), plans[i%len(plans)]
-		c.must(os.WriteFile(c.path("plan"), []byte(want.plan), 0o600))
+		c.cluster.must(os.WriteFile(c.cluster.path("plan"), []byte(want.plan), 0o600))
 		time.Sleep(time.Until(tick))
 		if strings.HasPrefix(want.plan, "die") { // The host catches up after its reboot.
 			victim := c.await(tick, "dying").who
-			c.must(os.WriteFile(c.path("started"), nil, 0o600))
-			c.kill(victim)
-			c.launch(victim)
+			c.cluster.must(os.WriteFile(c.cluster.path("started"), nil, 0o600))
+			c.cluster.kill(victim)
+			c.cluster.launch(victim)
 		}
 		time.Sleep(time.Until(tick.Add(55 * time.Second)))
 		var words, runners, recorded []string
@@ -247,8 +256,8 @@ func TestCronWithBadJobs(t *testing.T) {
 			}
 		}
 		slices.Sort(words)
-		job, err := c.Client("h1").Job(t.Context(), "tick")
-		c.must(err)
+		job, err := c.cluster.Client("h1").Job(t.Context(), "tick")
+		c.cluster.must(err)
 		for _, run := range slices.Backward(job.Runs[:min(len(job.Runs), len(runners))]) {
 			recorded = append(recorded, run.Host)
 		}
@@ -256,6 +265,6 @@ func TestCronWithBadJobs(t *testing.T) {
 		expect(t, strings.Join(words, " ") == want.words && states == want.states && slices.Equal(runners, recorded),
 			"%s: %s: ran on %v and is recorded for %v as %q; %v", tick.Format("15:04"), want.plan, runners, recorded, states, words)
 	}
-	mail, _ := os.ReadFile(c.path("mail"))
+	mail, _ := os.ReadFile(c.cluster.path("mail"))
 	t.Logf("     dmutex lock wrote:\n%s", mail)
 }

@@ -25,7 +25,7 @@ import (
 func TestCrowd(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		const waiters = 1000
-		c := startMembers(t, 3)
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 		first, err := c.client("first").Mutex("crowded").Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)

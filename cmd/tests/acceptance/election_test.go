@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -78,14 +77,13 @@ func (u leaderUnit) withoutChecks() leaderUnit {
 	return u
 }
 
-// election is the deployment of docs/recipes/LEADER.md: three hosts, each with an agent and a
-// candidate. The test fails if two of their services ever run at once.
+// election runs a candidate of docs/recipes/LEADER.md beside each of three agents. The test fails
+// if two of their services ever run at once.
 type election struct {
-	*cluster
+	cluster *cluster
 
 	unit       leaderUnit
 	hosts      []string
-	dir        string
 	journal    journal
 	candidates map[string]*candidate
 	forced     bool // A lease was ended by force, which permits an overlap.
@@ -101,28 +99,48 @@ func needsElection(t *testing.T, programs ...string) {
 	}
 }
 
-// startElection returns when the service on h1 listens, and h2 and h3 wait in that order.
-func startElection(t testing.TB, unit leaderUnit) *election {
+// startLeaderHosts starts the agents of docs/recipes/LEADER.md on h1, h2 and h3. It also creates the
+// host of the load balancer.
+func startLeaderHosts(t testing.TB, unit leaderUnit) (c *cluster) {
 	t.Helper()
-	e := &election{unit: unit, hosts: []string{h1, h2, h3}, dir: t.TempDir(), candidates: map[string]*candidate{}}
-	e.journal = journal(e.path("journal"))
-	e.cluster = newCluster(t, fleet.Config{
-		Members: []string{h1, h2, h3, balancer}, Network: fleet.Hosts, HostsFile: e.path("hosts"),
-		NoPeers: true, Flags: e.flags, ProgramOn: e.programOn,
+	members := []string{h1, h2, h3}
+	c = newCluster(t, fleet.Config{
+		Members: []string{h1, h2, h3, balancer}, Network: fleet.Hosts, HostsFile: newHostsFile(t), NoPeers: true, TTL: unit.ttl,
+		Flags: func(string) []string {
+			return []string{"--insecure", "--config", c.path("agent.toml"), "--peers", strings.Join(members, ",")}
+		},
+		ProgramOn: func(host string) []string {
+			if host == balancer {
+				return []string{"haproxy"}
+			}
+			// Each process gets the name of its host, by which --to selects a candidate.
+			return []string{"unshare", "--uts", "sh", "-c", `hostname "$0" && exec "$@"`, host, c.Command().Path}
+		},
 	})
 	var names []byte
-	for _, host := range e.hosts {
-		names = fmt.Appendln(names, ipOf(e.address(host)), host)
+	for _, host := range members {
+		names = fmt.Appendln(names, ipOf(c.address(host)), host)
 	}
-	e.must(os.WriteFile(e.path("hosts"), fmt.Appendln(names, "127.0.0.1 localhost"), 0o600))
-	e.must(os.WriteFile(e.path("agent.toml"), []byte(guideBlocks(t, "recipes/LEADER.md", "toml")), 0o600))
+	c.must(os.WriteFile(c.hostsFile, fmt.Appendln(names, "127.0.0.1 localhost"), 0o600))
+	c.must(os.WriteFile(c.path("agent.toml"), []byte(guideBlocks(t, "recipes/LEADER.md", "toml")), 0o600))
+	for _, host := range members {
+		c.launch(host)
+	}
+	c.Init(members...)
+	c.awaitReady(members...)
+	return c
+}
+
+// startElection starts the candidates on a cluster from startLeaderHosts. It returns when the service
+// on h1 listens, and h2 and h3 wait in that order.
+func startElection(c *cluster, unit leaderUnit) *election {
+	c.t.Helper()
+	e := &election{
+		cluster: c, unit: unit, hosts: []string{h1, h2, h3},
+		journal: journal(c.path("journal")), candidates: map[string]*candidate{},
+	}
 	e.discardNotifications()
-	for _, host := range e.hosts {
-		e.launch(host)
-	}
-	e.Init(e.hosts...)
-	e.awaitReady(e.hosts...)
-	t.Cleanup(e.checkExclusion)
+	c.t.Cleanup(e.checkExclusion)
 	e.startCandidate(h1)
 	e.awaitWord("up", 0)
 	for i, host := range e.hosts[1:] {
@@ -132,32 +150,17 @@ func startElection(t testing.TB, unit leaderUnit) *election {
 	return e
 }
 
-func (e *election) path(name string) string { return filepath.Join(e.dir, name) }
-
-func (e *election) flags(string) []string {
-	members := strings.Join(e.hosts, ",")
-	return []string{"--insecure", "--config", e.path("agent.toml"), "--peers", members, "--ttl", e.unit.ttl.String()}
-}
-
-// programOn gives each process the name of its host, by which --to selects a candidate.
-func (e *election) programOn(host string) []string {
-	if host == balancer {
-		return []string{"haproxy"}
-	}
-	return []string{"unshare", "--uts", "sh", "-c", `hostname "$0" && exec "$@"`, host, e.Command().Path}
-}
-
 // discardNotifications opens the socket that systemd provides to a unit with Type=notify.
 func (e *election) discardNotifications() {
-	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: e.path("notify")})
-	e.must(err)
-	e.t.Cleanup(func() { _ = socket.Close() })
+	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: e.cluster.path("notify")})
+	e.cluster.must(err)
+	e.cluster.t.Cleanup(func() { _ = socket.Close() })
 	go io.Copy(io.Discard, socket)
 }
 
 func (e *election) checkExclusion() {
 	overlapping := e.saidBy("overlap", 0)
-	expect(e.t, len(overlapping) == 0 || e.forced, "%d of %d services started while another one lived: %v",
+	expect(e.cluster.t, len(overlapping) == 0 || e.forced, "%d of %d services started while another one lived: %v",
 		len(overlapping), len(e.said("in", 0)), overlapping)
 }
 
@@ -173,20 +176,20 @@ type candidate struct {
 
 func (e *election) startCandidate(host string) {
 	args := strings.Fields(strings.ReplaceAll(strings.Join(e.unit.args, " "), "%H", host))
-	args = append(args, "--", "sh", "-c", e.journal.writerFunc(host)+"\n"+billingScript, "sh", e.dir, e.Command().Path)
+	args = append(args, "--", "sh", "-c", e.journal.writerFunc(host)+"\n"+billingScript, "sh", e.cluster.dir, e.cluster.Command().Path)
 	ctx, disable := context.WithCancel(context.Background())
 	c := &candidate{disable: disable, done: make(chan struct{})}
 	e.candidates[host] = c
 	go func() {
 		defer close(c.done)
 		for ctx.Err() == nil {
-			cmd := e.On(host, args...)
-			cmd.Env = append(cmd.Env, "NOTIFY_SOCKET="+e.path("notify"))
+			cmd := e.cluster.On(host, args...)
+			cmd.Env = append(cmd.Env, "NOTIFY_SOCKET="+e.cluster.path("notify"))
 			// Only the new process knows its ID, which marks it as the main process of the service.
 			cmd.Args = append([]string{"sh", "-c", `SYSTEMD_EXEC_PID=$$ exec "$@"`, "sh", cmd.Path}, cmd.Args[1:]...)
 			cmd.Path = "/bin/sh"
 			if err := c.run(ctx, e.cluster, cmd); err != nil {
-				e.t.Error(err)
+				e.cluster.t.Error(err)
 			}
 			select {
 			case <-time.After(e.unit.restartDelay):
@@ -194,8 +197,8 @@ func (e *election) startCandidate(host string) {
 			}
 		}
 	}()
-	e.t.Cleanup(func() {
-		_ = os.Remove(lingering.file(e.dir, host))
+	e.cluster.t.Cleanup(func() {
+		_ = os.Remove(lingering.file(e.cluster.dir, host))
 		c.stop(syscall.SIGKILL)
 		<-c.done
 	})
@@ -249,15 +252,15 @@ func (c *candidate) exits() []int {
 func (e *election) reporter() testing.TB {
 	for _, c := range e.candidates {
 		if slices.ContainsFunc(c.exits(), fleet.TimedOut) {
-			return stall.Timing(e.t)
+			return stall.Timing(e.cluster.t)
 		}
 	}
-	return e.t
+	return e.cluster.t
 }
 
 // lines returns the journal. Unlike journal.entries, it tolerates services that are writing.
 func (e *election) lines() (entries []entry) {
-	poll.Until(e.t, patience, "a complete journal", func() bool {
+	poll.Until(e.cluster.t, patience, "a complete journal", func() bool {
 		var err error
 		entries, err = e.journal.read()
 		return err == nil
@@ -283,14 +286,14 @@ func (e *election) saidBy(word string, mark int) (hosts []string) {
 
 // awaitWord returns the first line with a word, from a position in the journal onward.
 func (e *election) awaitWord(word string, mark int) entry {
-	e.t.Helper()
-	poll.Until(e.t, patience, "a service to say "+word, func() bool { return len(e.said(word, mark)) > 0 })
+	e.cluster.t.Helper()
+	poll.Until(e.cluster.t, patience, "a service to say "+word, func() bool { return len(e.said(word, mark)) > 0 })
 	return e.said(word, mark)[0]
 }
 
 // expectStarts checks which services have started, from a position in the journal onward.
 func (e *election) expectStarts(mark int, want ...string) {
-	e.t.Helper()
+	e.cluster.t.Helper()
 	if got := e.saidBy("in", mark); !slices.Equal(got, want) {
 		e.reporter().Fatalf("FAIL the service has started on %v, want %v", got, want)
 	}
@@ -298,9 +301,9 @@ func (e *election) expectStarts(mark int, want ...string) {
 
 // awaitStandbys waits until n candidates wait, and returns their hosts in the order of the queue.
 func (e *election) awaitStandbys(n int) (standbys []string) {
-	e.t.Helper()
-	poll.UntilFinal(e.t, patience, fmt.Sprint(n, " standbys"), func() bool {
-		lock, err := e.Client(h2).InspectLock(e.t.Context(), "billing")
+	e.cluster.t.Helper()
+	poll.UntilFinal(e.cluster.t, patience, fmt.Sprint(n, " standbys"), func() bool {
+		lock, err := e.cluster.Client(h2).InspectLock(e.cluster.t.Context(), "billing")
 		standbys = nil
 		for _, w := range lock.Waiters {
 			standbys = append(standbys, w.Host)
@@ -311,23 +314,23 @@ func (e *election) awaitStandbys(n int) (standbys []string) {
 }
 
 func (e *election) inject(host string, d defect) {
-	e.must(os.WriteFile(d.file(e.dir, host), nil, 0o600))
+	e.cluster.must(os.WriteFile(d.file(e.cluster.dir, host), nil, 0o600))
 }
 
 func (e *election) repair(host string, defects ...defect) {
 	for _, d := range defects {
-		if err := os.Remove(d.file(e.dir, host)); !errors.Is(err, os.ErrNotExist) {
-			e.must(err)
+		if err := os.Remove(d.file(e.cluster.dir, host)); !errors.Is(err, os.ErrNotExist) {
+			e.cluster.must(err)
 		}
 	}
 }
 
 // signalService sends a signal to the service that runs on a host.
 func (e *election) signalService(host string, s syscall.Signal) {
-	text, err := os.ReadFile(e.path(host + ".pid"))
-	e.must(err)
+	text, err := os.ReadFile(e.cluster.path(host + ".pid"))
+	e.cluster.must(err)
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	e.must(err)
+	e.cluster.must(err)
 	if err := syscall.Kill(pid, s); err != nil {
 		e.reporter().Fatalf("FAIL the service on %s does not run: %v", host, err)
 	}
@@ -335,5 +338,5 @@ func (e *election) signalService(host string, s syscall.Signal) {
 
 // unlock starts "dmutex unlock billing" on a host.
 func (e *election) unlock(on string, args ...string) *program {
-	return e.dmutex(on, append([]string{"unlock", "billing"}, args...)...)
+	return e.cluster.dmutex(on, append([]string{"unlock", "billing"}, args...)...)
 }

@@ -178,15 +178,15 @@ func (f *failover) checkRemovals(updates []update) {
 	}
 	slices.Sort(late)
 	// This is a bound on time: a site that stalls between its last check and its update exceeds it.
-	expect(stall.Timing(f.t), removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
-	f.t.Logf("     %d removals raced with a recovery that %d sites had seen for a shorter time", raced, majority)
-	f.t.Logf("     %d removals were applied after the server had recovered, with delays of %v", len(late), late)
+	expect(stall.Timing(f.cluster.t), removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
+	f.cluster.t.Logf("     %d removals raced with a recovery that %d sites had seen for a shorter time", raced, majority)
+	f.cluster.t.Logf("     %d removals were applied after the server had recovered, with delays of %v", len(late), late)
 }
 
-// failover is a test setup with five dmutex-failover processes (the sites), two web servers and a
-// name server. Each runs on its own simulated host.
+// failover runs five dmutex-failover processes (the sites), two web servers and a name server, each
+// on its own host of a cluster without agents.
 type failover struct {
-	*cluster
+	cluster *cluster
 
 	sites, addrs []string // The IP addresses of the sites and of the web servers.
 	processes    map[string]*fleet.Process
@@ -207,44 +207,48 @@ func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
 	if output, err := exec.Command("go", "build", "-C", "../../dmutex-failover", "-o", path).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}
-	alone(t, func(t testing.TB) { test(t, startFailover(t, path)) })
+	alone(t, func(t testing.TB) { test(t, startFailover(newFailoverHosts(t, path))) })
 }
 
-func startFailover(t testing.TB, program string) *failover {
-	f := &failover{processes: map[string]*fleet.Process{}, servers: map[string]*webserver{}}
-	dir, names, webs := t.TempDir(), hosts(siteCount), []string{"web1", "web2"}
-	f.cluster = newCluster(t, fleet.Config{
-		Members: slices.Concat(names, webs, []string{"ns"}), Network: fleet.Hosts, Delay: oneWay,
+// newFailoverHosts returns the hosts of a [failover], whose program is dmutex-failover.
+func newFailoverHosts(t testing.TB, program string) *cluster {
+	return newCluster(t, fleet.Config{
+		Members: append(hosts(siteCount), "web1", "web2", "ns"), Network: fleet.Hosts, Delay: oneWay,
 		ProgramOn: func(string) []string { return []string{program} },
 	})
+}
+
+func startFailover(c *cluster) *failover {
+	f := &failover{cluster: c, processes: map[string]*fleet.Process{}, servers: map[string]*webserver{}}
+	t, dir, names, webs := c.t, c.dir, hosts(siteCount), []string{"web1", "web2"}
 	for _, host := range webs {
-		addr := ipOf(f.address(host))
-		f.addrs, f.servers[addr] = append(f.addrs, addr), f.startWebserver(host)
+		addr := ipOf(f.cluster.address(host))
+		f.addrs, f.servers[addr] = append(f.addrs, addr), f.cluster.startWebserver(host)
 	}
-	f.ns = f.startNameserver("ns", f.addrs)
-	if p := f.dmutex("", "keygen", "--keys", filepath.Join(dir, "keys")); p.wait() != 0 {
+	f.ns = f.cluster.startNameserver("ns", f.addrs)
+	if p := f.cluster.dmutex("", "keygen", "--keys", filepath.Join(dir, "keys")); p.wait() != 0 {
 		t.Fatalf("%v: %s", p, p.output())
 	}
-	f.must(os.WriteFile(filepath.Join(dir, "tsig"), []byte("hmac-sha256:failover:"+tsigSecret), 0o600))
+	f.cluster.must(os.WriteFile(filepath.Join(dir, "tsig"), []byte("hmac-sha256:failover:"+tsigSecret), 0o600))
 	var peers []string
 	for _, name := range names {
-		f.sites, peers = append(f.sites, ipOf(f.address(name))), append(peers, name+"="+f.address(name))
+		f.sites, peers = append(f.sites, ipOf(f.cluster.address(name))), append(peers, name+"="+f.cluster.address(name))
 	}
 	for _, name := range names {
 		config := fmt.Appendf(nil, failoverConfig,
-			strings.Join(peers, `", "`), "keys/member", f.StateDir(name),
-			*cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
-		f.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
+			strings.Join(peers, `", "`), "keys/member", f.cluster.StateDir(name),
+			*cutTTL, interval, failures, ipOf(f.cluster.address("ns")), strings.Join(f.addrs, `", "`))
+		f.cluster.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
 	}
 	start := func(name string) *fleet.Process {
-		cmd := f.On(name, "--config", name+".toml")
+		cmd := f.cluster.On(name, "--config", name+".toml")
 		cmd.Dir = dir
-		return f.daemon(name, cmd)
+		return f.cluster.daemon(name, cmd)
 	}
 	for i, name := range names[1:] {
 		f.processes[f.sites[i+1]] = start(name)
 	}
-	found := f.On(names[0], "-init", "--config", names[0]+".toml")
+	found := f.cluster.On(names[0], "-init", "--config", names[0]+".toml")
 	found.Dir = dir
 	if output, err := found.CombinedOutput(); err != nil {
 		t.Fatalf("-init: %v: %s", err, output)
@@ -257,9 +261,9 @@ func startFailover(t testing.TB, program string) *failover {
 // awaitAllUp waits until the metrics show that every site considers every web server up.
 func (f *failover) awaitAllUp() {
 	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, siteCount))
-	poll.Until(f.t, patience, "all sites vote that all servers are up", func() bool {
+	poll.Until(f.cluster.t, patience, "all sites vote that all servers are up", func() bool {
 		time.Sleep(interval / 5)
-		resp, err := f.HTTP("h1").Get("http://127.0.0.1:9100/metrics")
+		resp, err := f.cluster.HTTP("h1").Get("http://127.0.0.1:9100/metrics")
 		if err != nil {
 			return false
 		}
@@ -275,8 +279,8 @@ func (f *failover) awaitAllUp() {
 func (f *failover) failFirstServer() time.Time {
 	w := f.servers[f.addrs[0]]
 	most := func() bool { return w.checksSince(time.Now().Add(-interval/2)) >= majority }
-	poll.Until(f.t, patience, "a pause between health checks begins", func() bool { return !most() })
-	poll.Until(f.t, patience, "most sites check the server", most)
+	poll.Until(f.cluster.t, patience, "a pause between health checks begins", func() bool { return !most() })
+	poll.Until(f.cluster.t, patience, "most sites check the server", most)
 	w.failFor(f.sites)
 	return time.Now()
 }
@@ -294,23 +298,23 @@ func (f *failover) recoverFirstServer() {
 func (f *failover) interceptRemoval() *message {
 	f.ns.interceptNext <- struct{}{}
 	f.failFirstServer()
-	poll.Until(f.t, patience, "a site sends an update", func() bool { return len(f.ns.intercepted) > 0 })
+	poll.Until(f.cluster.t, patience, "a site sends an update", func() bool { return len(f.ns.intercepted) > 0 })
 	return <-f.ns.intercepted
 }
 
 // deliver passes an intercepted DNS update to the name server.
 func (f *failover) deliver(m *message) {
 	_, err := f.ns.forward(m)
-	f.must(err)
+	f.cluster.must(err)
 }
 
-func (f *failover) killSite(site string) { f.must(f.processes[site].Kill()) }
+func (f *failover) killSite(site string) { f.cluster.must(f.processes[site].Kill()) }
 
 // partitionSite partitions a site from the other sites. The site can still reach the web servers
 // and the name server.
 func (f *failover) partitionSite(site string) {
-	f.Faults().SetAll(func(from, to string) lab.Link {
-		ends := []string{ipOf(f.address(from)), ipOf(f.address(to))}
+	f.cluster.Faults().SetAll(func(from, to string) lab.Link {
+		ends := []string{ipOf(f.cluster.address(from)), ipOf(f.cluster.address(to))}
 		return lab.Link{Cut: slices.Contains(ends, site) && len(without(ends, f.sites)) == 0}
 	})
 }
@@ -318,7 +322,7 @@ func (f *failover) partitionSite(site string) {
 // awaitRecord waits until the DNS record contains exactly these addresses after an update, and
 // returns that update.
 func (f *failover) awaitRecord(addrs []string) (last update) {
-	poll.UntilFinal(f.t, patience, fmt.Sprint("the record contains exactly ", addrs), func() bool {
+	poll.UntilFinal(f.cluster.t, patience, fmt.Sprint("the record contains exactly ", addrs), func() bool {
 		if all := f.ns.forwarded(); len(all) > 0 {
 			last = all[len(all)-1]
 		}
@@ -331,12 +335,12 @@ func (f *failover) awaitRecord(addrs []string) (last update) {
 // has received no others. A refusal counts only if its reason is that the record had changed since
 // the site read it.
 func (f *failover) expectUpdates(applied, refused int) {
-	f.t.Helper()
+	f.cluster.t.Helper()
 	all, serial, got := f.ns.forwarded(), f.ns.serial(), map[int]int{}
 	for _, u := range all {
 		got[u.rcode]++
 	}
 	stale := got[dns.RcodeNXRrset] + got[dns.RcodeYXRrset]
-	expect(f.t, serial == fmt.Sprint(applied) && stale == refused && len(all) == applied+refused,
+	expect(f.cluster.t, serial == fmt.Sprint(applied) && stale == refused && len(all) == applied+refused,
 		"%d updates: %s applied and %d refused as stale, want %d applied and %d refused", len(all), serial, stale, applied, refused)
 }

@@ -91,7 +91,9 @@ func TestFloods(t *testing.T) {
 	limit, all := chartMemoryLimit(t), floods()
 	for _, resource := range slices.Sorted(maps.Keys(all)) {
 		t.Run(resource, func(t *testing.T) {
-			a := newFlooded(t, all[resource])
+			monitoring := freeport.Addrs(t, 1)[0]
+			c := startCluster(t, floodConfig(t, all[resource], monitoring))
+			a := newFloodTarget(c, all[resource], monitoring)
 			a.play(resource)
 			peak := a.peakMemory()
 			expect(t, peak < limit, "peak memory %d MiB, limit %d MiB", peak, limit)
@@ -99,9 +101,9 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-// flooded is a cluster during a flood.
-type flooded struct {
-	*cluster
+// floodTarget is the agent of a cluster that a flood attacks.
+type floodTarget struct {
+	cluster *cluster
 
 	monitoring string         // The address of the flooded agent's monitoring port.
 	trust      *tls.Config    // It is nil if the API does not use TLS.
@@ -117,17 +119,20 @@ func tokenOf(role, prefix string) string {
 	return fmt.Sprintf("%s:%s:a-secret-of-a-test-%[1]s-%[2]x", role, prefix)
 }
 
-func newFlooded(t testing.TB, f flood) *flooded {
+// floodConfig describes three members with API tokens. The flooded agent has a monitoring port.
+func floodConfig(t testing.TB, f flood, monitoring string) fleet.Config {
 	t.Helper()
 	tokens := []string{tokenOf("admin", "*"), tokenOf("read", "*"), tokenOf("lock", "other")}
 	for _, prefix := range greedyPrefixes() {
 		tokens = append(tokens, tokenOf("read", prefix), tokenOf("lock", prefix), tokenOf("admin", prefix))
 	}
 	file := filepath.Join(t.TempDir(), "tokens")
-	addrs := freeport.Addrs(t, 1)
+	if err := os.WriteFile(file, []byte(strings.Join(tokens, "\n")), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	flags := func(name string) []string {
 		if name == floodedAgent {
-			return []string{"--api-token-file", file, "--monitoring", addrs[0]}
+			return []string{"--api-token-file", file, "--monitoring", monitoring}
 		}
 		return []string{"--api-token-file", file}
 	}
@@ -135,60 +140,63 @@ func newFlooded(t testing.TB, f flood) *flooded {
 	if f.restarts {
 		cfg.Env = []string{"DMUTEX_TTL=" + restartTTL.String()}
 	}
-	a := &flooded{monitoring: addrs[0], cluster: newCluster(t, cfg)}
-	a.must(os.WriteFile(file, []byte(strings.Join(tokens, "\n")), 0o600))
-	a.startAll()
+	return cfg
+}
+
+// newFloodTarget gives the flooded agent the kind of API that the flood needs.
+func newFloodTarget(c *cluster, f flood, monitoring string) *floodTarget {
+	a := &floodTarget{cluster: c, monitoring: monitoring}
 	if f.tls {
 		a.restartWithTLS()
 	}
 	if f.socket {
-		a.socket = filepath.Join(filepath.Dir(a.StateDir(floodedAgent)), "s")
-		a.restartWith("--api", a.socket+","+a.API(floodedAgent), "--api-token-file", "")
+		a.socket = filepath.Join(filepath.Dir(a.cluster.StateDir(floodedAgent)), "s")
+		a.restartWith("--api", a.socket+","+a.cluster.API(floodedAgent), "--api-token-file", "")
 	}
 	return a
 }
 
-func (a *flooded) restartWithTLS() {
-	ca := testca.New(a.t)
-	dir := ca.Write(a.t.TempDir(), ca.Server("127.0.0.1"))
+func (a *floodTarget) restartWithTLS() {
+	ca := testca.New(a.cluster.t)
+	dir := ca.Write(a.cluster.t.TempDir(), ca.Server("127.0.0.1"))
 	a.trust = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12}
 	a.restartWith("--api-cert-file", filepath.Join(dir, mtls.CertFile), "--api-key-file", filepath.Join(dir, mtls.KeyFile))
 }
 
 // restartWith replaces the flooded agent by one with further flags. The fleet does not track that
 // agent, because it cannot reach its API.
-func (a *flooded) restartWith(flags ...string) {
-	a.must(a.Shutdown(a.t.Context(), floodedAgent))
-	cmd := a.AgentCommand(floodedAgent)
+func (a *floodTarget) restartWith(flags ...string) {
+	a.cluster.must(a.cluster.Shutdown(a.cluster.t.Context(), floodedAgent))
+	cmd := a.cluster.AgentCommand(floodedAgent)
 	cmd.Args = append(cmd.Args, flags...)
 	cmd.Env = slices.DeleteFunc(cmd.Env, func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_API_TOKEN=") })
-	a.untracked = a.daemon(floodedAgent, cmd)
-	poll.Until(a.t, patience, "the agent is ready", func() bool {
-		node, err := a.otherCaller().Status(a.t.Context())
+	a.untracked = a.cluster.daemon(floodedAgent, cmd)
+	poll.Until(a.cluster.t, patience, "the agent is ready", func() bool {
+		node, err := a.otherCaller().Status(a.cluster.t.Context())
 		return err == nil && node.Ready
 	})
 }
 
 // otherCaller returns a client without connections, whose token has a prefix of its own.
-func (a *flooded) otherCaller() *client.Client {
-	return client.New(client.Config{Addr: cmp.Or(a.socket, a.API(floodedAgent)), Token: tokenOf("lock", "other"), TLS: a.trust})
+func (a *floodTarget) otherCaller() *client.Client {
+	return client.New(client.Config{Addr: cmp.Or(a.socket, a.cluster.API(floodedAgent)), Token: tokenOf("lock", "other"), TLS: a.trust})
 }
 
 // play runs a flood and the other caller.
-func (a *flooded) play(resource string) {
-	held, err := a.otherCaller().Lock(a.t.Context(), "other/held", client.Options{})
-	a.must(err)
+func (a *floodTarget) play(resource string) {
+	held, err := a.otherCaller().Lock(a.cluster.t.Context(), "other/held", client.Options{})
+	a.cluster.must(err)
 	self, err := os.Executable()
-	a.must(err)
+	a.cluster.must(err)
 	cmd := exec.Command(self)
-	cmd.Env = []string{floodVariable + "=" + strings.Join([]string{a.API(floodedAgent), a.address(floodedAgent), a.monitoring, resource}, " ")}
-	flood := a.program(cmd, nil)
+	cmd.Env = []string{floodVariable + "=" + strings.Join([]string{a.cluster.API(floodedAgent), a.cluster.address(floodedAgent), a.monitoring, resource}, " ")}
+	flood := a.cluster.program(cmd, nil)
 	var rounds int
 	var slowest time.Duration
 	for ; !async.IsClosed(flood.over); rounds++ {
 		began := time.Now()
 		if err := a.useEverything(fmt.Sprint("other/", rounds)); err != nil {
-			a.t.Errorf("FAIL the other caller, after %.1f s: %v", time.Since(began).Seconds(), err)
+			a.cluster.t.Errorf("FAIL the other caller, after %.1f s: %v", time.Since(began).Seconds(), err)
 		}
 		slowest = max(slowest, time.Since(began))
 		time.Sleep(200 * time.Millisecond)
@@ -196,19 +204,19 @@ func (a *flooded) play(resource string) {
 	if floods()[resource].restarts {
 		a.peakMemory()
 		began := time.Now()
-		a.must(a.Shutdown(a.t.Context(), floodedAgent))
-		a.launch(floodedAgent)
-		a.t.Logf("the restart took %.1f s", time.Since(began).Seconds())
+		a.cluster.must(a.cluster.Shutdown(a.cluster.t.Context(), floodedAgent))
+		a.cluster.launch(floodedAgent)
+		a.cluster.t.Logf("the restart took %.1f s", time.Since(began).Seconds())
 		time.Sleep(restartTTL)
 	}
-	err = held.Unlock(a.t.Context())
-	expect(a.t, err == nil, "the other caller has kept its lease (error: %v); %d rounds, the slowest in %.2f s", err, rounds, slowest.Seconds())
-	expect(a.t, flood.wait() == 0, "the flood has reached its resource: %s", flood.output())
+	err = held.Unlock(a.cluster.t.Context())
+	expect(a.cluster.t, err == nil, "the other caller has kept its lease (error: %v); %d rounds, the slowest in %.2f s", err, rounds, slowest.Seconds())
+	expect(a.cluster.t, flood.wait() == 0, "the flood has reached its resource: %s", flood.output())
 }
 
 // useEverything is one round of the other caller.
-func (a *flooded) useEverything(name string) error {
-	ctx, cancel := context.WithTimeout(a.t.Context(), roundBound)
+func (a *floodTarget) useEverything(name string) error {
+	ctx, cancel := context.WithTimeout(a.cluster.t.Context(), roundBound)
 	defer cancel()
 	c := a.otherCaller()
 	defer c.Close()
@@ -235,14 +243,14 @@ func (a *flooded) useEverything(name string) error {
 }
 
 // peakMemory returns the highest resident memory that any agent has had, in MiB.
-func (a *flooded) peakMemory() int {
-	for _, name := range a.Nodes() {
-		agent, err := a.Agent(name)
+func (a *floodTarget) peakMemory() int {
+	for _, name := range a.cluster.Nodes() {
+		agent, err := a.cluster.Agent(name)
 		if name == floodedAgent && a.untracked != nil {
 			agent, err = a.untracked, nil
 		}
-		a.must(err)
-		a.peak = max(a.peak, peakMemoryOf(a.t, agent))
+		a.cluster.must(err)
+		a.peak = max(a.peak, peakMemoryOf(a.cluster.t, agent))
 	}
 	return a.peak
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
@@ -27,22 +28,33 @@ func (c *cluster) hold(agent, name string, j journal, wrapper ...string) *progra
 	return holder
 }
 
-// contest is a cluster of seven members. A command on the first agent holds the lock "job", and a
-// command on the last agent waits for it.
+// contest is a command that holds the lock "job", and a command that waits for it.
 type contest struct {
-	*cluster
+	cluster *cluster
 
 	journal        journal
 	holder, waiter *program
 }
 
-// startContest starts a contest in which the waiter's command runs for the given number of ticks.
-// The wrapper is that of the holder's command.
-func startContest(t testing.TB, ticks int, wrapper ...string) *contest {
+// contestOptions describes the commands of a [contest].
+type contestOptions struct {
+	waiterTicks   int      // For how many ticks the waiter's command runs.
+	holderWrapper []string // The wrapper of the holder's command.
+}
+
+// startSeven starts the cluster of a contest.
+func startSeven(t testing.TB) *cluster {
 	t.Helper()
-	c := &contest{cluster: startMembers(t, 7), journal: newJournal(t)}
-	c.holder = c.hold("n1", "job", c.journal, wrapper...)
-	c.waiter = c.lock("n7", "job", c.journal.worker("waiter", ticks)...)
+	return startCluster(t, fleet.Config{Members: fleet.Names(7)})
+}
+
+// startContest starts the holder on n1, and the waiter on n7.
+func startContest(cluster *cluster, options contestOptions) *contest {
+	t := cluster.t
+	t.Helper()
+	c := &contest{cluster: cluster, journal: newJournal(t)}
+	c.holder = c.cluster.hold("n1", "job", c.journal, options.holderWrapper...)
+	c.waiter = c.cluster.lock("n7", "job", c.journal.worker("waiter", options.waiterTicks)...)
 	time.Sleep(2 * time.Second) // Let the lease reach its steady state.
 	if c.journal.has("waiter", 0) {
 		c.holder.wait()
@@ -56,36 +68,36 @@ func startContest(t testing.TB, ticks int, wrapper ...string) *contest {
 // expectFailover checks that the holder exited with status 70 before the waiter's command started,
 // and reports the failover time.
 func (c *contest) expectFailover(since time.Time) {
-	c.t.Helper()
+	c.cluster.t.Helper()
 	c.holder.want(70)
 	end, next := c.turns()
-	expect(c.t, overlaps(c.journal.entries(c.t)) == 0, "last line of the holder's command %.3f s before the waiter's first", next.at.Sub(end.at).Seconds())
-	expect(stall.Timing(c.t), c.holder.ended.Before(next.at), "the holder's lock ended %.3f s before the waiter had it", next.at.Sub(c.holder.ended).Seconds())
-	within(c.t, "next holder after the fault", next.at.Sub(since), bound)
+	expect(c.cluster.t, overlaps(c.journal.entries(c.cluster.t)) == 0, "last line of the holder's command %.3f s before the waiter's first", next.at.Sub(end.at).Seconds())
+	expect(stall.Timing(c.cluster.t), c.holder.ended.Before(next.at), "the holder's lock ended %.3f s before the waiter had it", next.at.Sub(c.holder.ended).Seconds())
+	within(c.cluster.t, "next holder after the fault", next.at.Sub(since), bound)
 }
 
 // turns waits until both commands have exited, and checks that the token increased. It returns the
 // holder's last line and the waiter's first line.
 func (c *contest) turns() (end, next entry) {
-	c.t.Helper()
+	c.cluster.t.Helper()
 	c.holder.wait()
 	c.waiter.want(0)
-	entries := c.journal.entries(c.t)
+	entries := c.journal.entries(c.cluster.t)
 	held, waited := by(entries, "holder"), by(entries, "waiter")
 	if len(waited) == 0 {
 		c.waiter.reporter().Fatal("the waiter never had the lock")
 	}
 	end, next = held[len(held)-1], waited[0]
-	expectHigherToken(c.t, end.token, next.token)
+	expectHigherToken(c.cluster.t, end.token, next.token)
 	return end, next
 }
 
 // If the holder's agent is killed, the holder's command is stopped before the next command starts.
 func TestKillHolder(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 20)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 20})
 		killed := time.Now()
-		c.kill("n1")
+		c.cluster.kill("n1")
 		c.expectFailover(killed)
 	})
 }
@@ -93,12 +105,12 @@ func TestKillHolder(t *testing.T) {
 // If the agent is paused for two lease TTLs, "dmutex lock" stops its command by its own clock.
 func TestStopAgent(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 20)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 20})
 		stopped := time.Now()
-		if err := c.Stop("n1"); err != nil {
+		if err := c.cluster.Stop("n1"); err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(2*ttl, func() { _ = c.Continue("n1") })
+		time.AfterFunc(2*ttl, func() { _ = c.cluster.Continue("n1") })
 		c.expectFailover(stopped)
 	})
 }
@@ -106,12 +118,12 @@ func TestStopAgent(t *testing.T) {
 // When two other members are killed, held, awaited and new locks keep working.
 func TestKillTwo(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 20)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 20})
 		killed := time.Now()
-		c.kill("n4", "n2") // Without rotation, n4 would be the root.
+		c.cluster.kill("n4", "n2") // Without rotation, n4 would be the root.
 		for i := range 5 {
 			begin := time.Now()
-			c.lock(c.Nodes()[2+i%2*2], fmt.Sprintf("new-%d", i), "--", "true").want(0)
+			c.cluster.lock(c.cluster.Nodes()[2+i%2*2], fmt.Sprintf("new-%d", i), "--", "true").want(0)
 			within(t, "new lock", time.Since(begin), 2*time.Second)
 		}
 		time.Sleep(max(0, 2*ttl-time.Since(killed)))
@@ -131,7 +143,7 @@ func TestKillTwo(t *testing.T) {
 // the command's process group before the next command starts.
 func TestStopAll(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 20)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 20})
 		supervisors := c.supervisors()
 		c.pause(supervisors...)
 		signal(t, syscall.SIGCONT, supervisors...)
@@ -146,7 +158,7 @@ func TestStopAll(t *testing.T) {
 // the fencing token can then reject its late writes.
 func TestStopAllWithAnotherProcessGroup(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 400, "setsid", "--fork", "--wait")
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 400, holderWrapper: []string{"setsid", "--fork", "--wait"}})
 		supervisors := c.supervisors()
 		group := -childOf(t, childOf(t, supervisors[0])) // A negative PID addresses the process group.
 		c.pause(append(supervisors, group)...)
@@ -167,27 +179,27 @@ func TestStopAllWithAnotherProcessGroup(t *testing.T) {
 
 // supervisors returns the PIDs of the holder's guard, of its "dmutex lock" and of its agent.
 func (c *contest) supervisors() []int {
-	c.t.Helper()
-	agent, err := c.Agent("n1")
+	c.cluster.t.Helper()
+	agent, err := c.cluster.Agent("n1")
 	if err != nil {
-		c.t.Fatal(err)
+		c.cluster.t.Fatal(err)
 	}
-	return []int{childOf(c.t, c.holder.PID()), c.holder.PID(), agent.PID()}
+	return []int{childOf(c.cluster.t, c.holder.PID()), c.holder.PID(), agent.PID()}
 }
 
 // pause stops processes. It returns when the waiter's command has started and two lease TTLs have
 // passed.
 func (c *contest) pause(pids ...int) {
-	c.t.Helper()
-	c.t.Cleanup(func() { // Leave no paused process behind.
+	c.cluster.t.Helper()
+	c.cluster.t.Cleanup(func() { // Leave no paused process behind.
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
 	})
 	stopped := time.Now()
-	signal(c.t, syscall.SIGSTOP, pids...)
-	poll.Until(c.t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
-	within(c.t, "next holder after the stop", by(c.journal.entries(c.t), "waiter")[0].at.Sub(stopped), bound)
+	signal(c.cluster.t, syscall.SIGSTOP, pids...)
+	poll.Until(c.cluster.t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
+	within(c.cluster.t, "next holder after the stop", by(c.journal.entries(c.cluster.t), "waiter")[0].at.Sub(stopped), bound)
 	time.Sleep(max(0, 2*ttl-time.Since(stopped)))
 }
 
@@ -234,7 +246,7 @@ func childOf(t testing.TB, pid int) int {
 // before the next one starts, even though timeout(1) has moved it to another process group.
 func TestKillLock(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startMembers(t, 3)
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 		for i := range 6 {
 			name, j, agentToo := fmt.Sprintf("job-%d", i), newJournal(t), i%2 == 1
 			script := string(newJournal(t))
@@ -267,11 +279,11 @@ func TestKillLock(t *testing.T) {
 // A third node forces an unlock. The holder is notified, and the next holder has a higher token.
 func TestForce(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 20)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 20})
 		unlock := []string{"unlock", "--force", "job", "--yes"}
-		c.dmutex("n4", append(unlock, "--lease", "1.2.3.4")...).want(1) // No lease has this ID.
+		c.cluster.dmutex("n4", append(unlock, "--lease", "1.2.3.4")...).want(1) // No lease has this ID.
 		forced := time.Now()
-		c.dmutex("n4", append(unlock, "--as", "ann")...).want(0)
+		c.cluster.dmutex("n4", append(unlock, "--as", "ann")...).want(0)
 		c.holder.want(70)
 		expect(t, strings.Contains(c.holder.output(), "forced by ann"), "the holder learns who forced the unlock")
 		_, next := c.turns()

@@ -59,5 +59,5 @@ func startMembersWithLogs(t testing.TB) (c *cluster, dir string) {
 	if *logs != "" {
 		dir = filepath.Join(*logs, t.Name())
 	}
-	return start(t, fleet.Config{Members: fleet.Names(3), Logs: dir}), dir
+	return startCluster(t, fleet.Config{Members: fleet.Names(3), Logs: dir}), dir
 }

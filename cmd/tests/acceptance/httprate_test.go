@@ -21,10 +21,10 @@ import (
 // agents. With -older it alternates between that program and this build, and prints their ratio.
 func TestHTTPRate(t *testing.T) {
 	const rounds = 5
-	clusters := []*cluster{startMembers(t, 3)}
+	clusters := []*cluster{startCluster(t, fleet.Config{Members: fleet.Names(3)})}
 	if *older != "" {
 		program := func(string) []string { return []string{*older} }
-		clusters = append(clusters, start(t, fleet.Config{Members: fleet.Names(3), ProgramOn: program}))
+		clusters = append(clusters, startCluster(t, fleet.Config{Members: fleet.Names(3), ProgramOn: program}))
 	}
 	for _, callers := range []int{1, 64} {
 		rates := make([][]float64, len(clusters))

@@ -83,7 +83,7 @@ func followLeaderGuide(t *testing.T, script string) {
 // Two commands that nest their locks in opposite orders deadlock, and each says how to prevent it.
 func TestNestedLocksWarnOfADeadlock(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c, dir := startMembers(t, 3), t.TempDir()
+		c, dir := startCluster(t, fleet.Config{Members: fleet.Names(3)}), t.TempDir()
 		nest := func(agent, outer, inner string) *program {
 			const script = `cd "$1"; touch "$2"; until [ -e "$3" ]; do sleep 0.05; done; "$0" lock "$3" --wait 14s -- true; sleep 2`
 			return c.lock(agent, outer, "--", "sh", "-c", script, c.Command().Path, dir, outer, inner)

@@ -19,14 +19,10 @@ import (
 
 // startNodes starts a cluster in this process, with real sockets and a short TTL. This measures the
 // library alone, on one clock.
-func startNodes(t testing.TB, members, clients int) *lab.Cluster {
+func startNodes(t testing.TB, options lab.Options) *lab.Cluster {
 	t.Helper()
-	c := lab.New(t, lab.Options{
-		Nodes: members, Clients: clients,
-		Config: func(string) dmutex.Config {
-			return dmutex.Config{LeaseTTL: ttl}
-		},
-	})
+	options.Config = func(string) dmutex.Config { return dmutex.Config{LeaseTTL: ttl} }
+	c := lab.New(t, options)
 	time.Sleep(3 * ttl) // A new cluster requests majority votes at first.
 	return c
 }
@@ -65,7 +61,7 @@ func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond)
 // With five waiters, a handoff takes at most 2.5 one-way delays.
 func TestHandoffLatency(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startNodes(t, 7, 0)
+		c := startNodes(t, lab.Options{Nodes: 7})
 		for _, roundTrip := range []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond} {
 			delay(c, roundTrip)
 			nodes := c.Names()[:6]
@@ -127,7 +123,7 @@ func timeHandoffs(t testing.TB, c *lab.Cluster, nodes []string, n int) []time.Du
 func TestBlackHole(t *testing.T) {
 	const roundTrip, locks = 20 * time.Millisecond, 600
 	check(t, func(t testing.TB) {
-		c := startNodes(t, 7, 0)
+		c := startNodes(t, lab.Options{Nodes: 7})
 		delay(c, roundTrip)
 		const lost = "n04" // the root of a lock without rotation
 		others := slices.DeleteFunc(c.Names(), func(name string) bool { return name == lost })
@@ -147,7 +143,7 @@ const callers = 1000
 // test measures this process, so it does not run in parallel.
 func TestBlocked(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
-		c := startNodes(t, 3, 1)
+		c := startNodes(t, lab.Options{Nodes: 3, Clients: 1})
 		const client = "c01"
 		c.Links().Isolate(client)
 		time.Sleep(ttl)

@@ -13,7 +13,7 @@ import (
 // Ten concurrent commands on seven agents never interleave.
 func TestExclusion(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c, j := startMembers(t, 7), newJournal(t)
+		c, j := startCluster(t, fleet.Config{Members: fleet.Names(7)}), newJournal(t)
 		var locks []*program
 		for i := range 10 {
 			agent := c.Nodes()[i%7]
@@ -38,7 +38,7 @@ func TestExclusion(t *testing.T) {
 // The exit status is the command's own, or it identifies the failure.
 func TestStatus(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := start(t, fleet.Config{Members: fleet.Names(3), Others: []string{"nobody"}}) // The agent "nobody" is never started.
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3), Others: []string{"nobody"}}) // The agent "nobody" is never started.
 		holder := c.hold("n1", "held", newJournal(t))
 		defer func() { _ = holder.Signal(syscall.SIGTERM) }()
 		c.lock("n2", "held", "--try", "--", "true").want(75)

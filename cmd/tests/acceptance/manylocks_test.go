@@ -42,7 +42,7 @@ const (
 func TestManyLocksCostLittleCPU(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		const period = 4 * ttl
-		_, h := startHolder(t, 3, fleet.Direct)
+		_, h := startHolder(t, fleet.Config{Members: fleet.Names(3)})
 		var base time.Duration
 		for _, locks := range []int{1, 1000, maxLocks} {
 			h.wantHeld(locks, locks)
@@ -64,7 +64,7 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 
 func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
-		c, h := startHolder(t, 3, fleet.Direct)
+		c, h := startHolder(t, fleet.Config{Members: fleet.Names(3)})
 		h.wantHeld(maxLocks, maxLocks)
 		h.awaitGrants(c, "n1", "n2")
 		limitCPU(t, h.PID(), smallQuota)
@@ -87,7 +87,7 @@ func TestManyLocksSurviveOnASmallQuota(t *testing.T) {
 
 // The remaining four members have no tree quorum for some locks, which then depend on the majority.
 func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
-	c, h := startHolder(t, 7, fleet.Direct)
+	c, h := startHolder(t, fleet.Config{Members: fleet.Names(7)})
 	h.wantHeld(maxLocks, maxLocks)
 	h.awaitGrants(c, "n1", "n2", "n3", "n4", "n5", "n6")
 	limitCPU(t, h.PID(), safeQuota)
@@ -106,7 +106,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 }
 
 func TestManyLocksWithASlowMember(t *testing.T) {
-	c, h := startHolder(t, 3, fleet.Relays)
+	c, h := startHolder(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays})
 	c.Faults().SetAll(func(from, to string) lab.Link {
 		if from == "n1" || to == "n1" {
 			return lab.Link{Delay: time.Second / 2}
@@ -134,21 +134,20 @@ type lockHolder struct {
 	out *bufio.Reader
 }
 
-// startHolder starts a cluster of the given size. The last member is a lockHolder, and the other
-// members are agents.
-func startHolder(t testing.TB, members int, network fleet.Network) (*cluster, *lockHolder) {
+// startHolder starts a cluster whose last member is a lockHolder. The other members are agents.
+func startHolder(t testing.TB, cfg fleet.Config) (*cluster, *lockHolder) {
 	t.Helper()
-	names := fleet.Names(members)
-	c, agents := newCluster(t, fleet.Config{Members: names, Network: network}), names[:members-1]
+	c, last := newCluster(t, cfg), len(cfg.Members)-1
+	agents, holder := cfg.Members[:last], cfg.Members[last]
 	for _, name := range agents {
 		c.launch(name)
 	}
 	var peers []string
-	for _, p := range c.Peers(names[members-1]) {
+	for _, p := range c.Peers(holder) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "DMUTEX_STATE="+c.StateDir(names[members-1]), "GOMAXPROCS=1")
+	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "DMUTEX_STATE="+c.StateDir(holder), "GOMAXPROCS=1")
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	c.must(errors.Join(inErr, outErr))

@@ -20,25 +20,25 @@ func TestRolling(t *testing.T) {
 	const holdFor = time.Minute
 	check(t, func(t testing.TB) {
 		clients := []string{"client1", "client2"}
-		c := &contest{journal: newJournal(t), cluster: start(t, fleet.Config{Members: fleet.Names(5), Others: clients, Flags: func(name string) []string {
+		c := &contest{journal: newJournal(t), cluster: startCluster(t, fleet.Config{Members: fleet.Names(5), Others: clients, Flags: func(name string) []string {
 			if strings.HasPrefix(name, "client") {
 				return []string{"--client"}
 			}
 			return nil
 		}})}
 		for _, client := range clients {
-			c.launch(client)
-			c.awaitReady(client)
+			c.cluster.launch(client)
+			c.cluster.awaitReady(client)
 		}
 		begin := time.Now()
-		c.holder = c.hold("client1", "job", c.journal)
-		c.waiter = c.lock("client2", "job", c.journal.worker("waiter", 10)...)
+		c.holder = c.cluster.hold("client1", "job", c.journal)
+		c.waiter = c.cluster.lock("client2", "job", c.journal.worker("waiter", 10)...)
 		for i := 0; time.Since(begin) < holdFor-5*time.Second; i++ {
-			member := c.Nodes()[i%5]
-			c.dmutex(member, "members", "--ok-to-stop", "--wait", "10s").want(0)
-			c.kill(member)
-			c.launch(member)
-			c.awaitReady(member)
+			member := c.cluster.Nodes()[i%5]
+			c.cluster.dmutex(member, "members", "--ok-to-stop", "--wait", "10s").want(0)
+			c.cluster.kill(member)
+			c.cluster.launch(member)
+			c.cluster.awaitReady(member)
 			t.Logf("ok   restart %d: member %s ready again %.1f s after the start of the lease", i+1, member, time.Since(begin).Seconds())
 		}
 		time.Sleep(max(0, holdFor-time.Since(begin)))
@@ -56,10 +56,10 @@ func TestRolling(t *testing.T) {
 // a lock without a quorum lists the missing members.
 func TestCommandsShowHoldersAndFailures(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 100_000)
+		c := startContest(startSeven(t), contestOptions{waiterTicks: 100_000})
 		see := func(agent string, want int, words []string, args ...string) (output string) {
 			poll.Until(t, patience, fmt.Sprintf("%q in %v at %s", words, args, agent), func() bool {
-				p := c.dmutex(agent, args...)
+				p := c.cluster.dmutex(agent, args...)
 				status := p.wait()
 				output = p.output()
 				for _, word := range words {
@@ -72,15 +72,15 @@ func TestCommandsShowHoldersAndFailures(t *testing.T) {
 			return output
 		}
 		began := time.Now()
-		for _, agent := range c.Nodes() {
+		for _, agent := range c.cluster.Nodes() {
 			see(agent, 0, []string{"n1 ", "n7 ", fmt.Sprint(c.holder.PID()), fmt.Sprint(c.waiter.PID())}, "locks", "job")
 		}
-		t.Logf("ok   holder and waiter, with node and pid, seen from each of %d nodes in %.2f s", len(c.Nodes()), time.Since(began).Seconds())
+		t.Logf("ok   holder and waiter, with node and pid, seen from each of %d nodes in %.2f s", len(c.cluster.Nodes()), time.Since(began).Seconds())
 		killed := time.Now()
-		c.kill("n3")
+		c.cluster.kill("n3")
 		see("n1", 0, []string{"n3 [x] down"}, "tree", "job")
 		within(t, "kill -9 of a member shows in tree", time.Since(killed), 2*time.Second)
-		c.kill("n2", "n4", "n5", "n6")
+		c.cluster.kill("n2", "n4", "n5", "n6")
 		output := see("n1", 69, []string{"cannot be acquired: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
 		t.Logf("ok   %s", output[strings.LastIndex(output, "\n")+1:])
 	})
@@ -89,7 +89,7 @@ func TestCommandsShowHoldersAndFailures(t *testing.T) {
 // An agent that cannot start explains why.
 func TestBadConfigurationsAreExplained(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startMembers(t, 3)
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 		var peers []string
 		for _, p := range c.Peers("n1") {
 			peers = append(peers, p.Name+"="+p.Addr)

@@ -12,9 +12,9 @@ import (
 )
 
 // applyFunc gives new peers to a running agent.
-type applyFunc func(s *site, list []string, name string)
+type applyFunc func(c *cluster, list []string, name string)
 
-// alone is like check, but does not run in parallel. A busy site would otherwise measure how long
+// alone is like check, but does not run in parallel. A busy cluster would otherwise measure how long
 // it waits for a processor.
 func alone(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
@@ -25,74 +25,74 @@ func alone(t *testing.T, f func(t testing.TB)) {
 // bothWays runs a test once with restarts and once with reloads.
 func bothWays(t *testing.T, f func(t testing.TB, apply applyFunc)) {
 	t.Helper()
-	for name, apply := range map[string]applyFunc{"restart": (*site).restart, "reload": (*site).reload} {
+	for name, apply := range map[string]applyFunc{"restart": (*cluster).restart, "reload": (*cluster).reload} {
 		t.Run(name, func(t *testing.T) { alone(t, func(t testing.TB) { f(t, apply) }) })
 	}
 }
 
-// startBusy starts a site with distant hosts. Each agent holds one lock and keeps acquiring others.
+// startBusy starts a cluster of distant hosts. Each agent holds one lock and keeps acquiring others.
 // One agent is a client, which keeps its first peers and its lock until the test ends.
-func startBusy(t testing.TB, list []string) *site {
+func startBusy(t testing.TB, list []string) *cluster {
 	t.Helper()
-	return startSite(t, setup{ttl: ttl, roundTrip: *roundTrip}, list).busy(list)
+	return startConfiguredHosts(t, hostOptions{members: list, ttl: ttl, roundTrip: *roundTrip}).keepBusy(list)
 }
 
-func (s *site) busy(list []string) *site {
-	s.t.Helper()
-	s.start(list, clientHost)
-	s.serve(clientHost)
-	s.jobs.awaitMore(0, clientHost)
-	s.serve(list...)
-	s.jobs.running.Go(s.jobs.stream)
-	return s
+func (c *cluster) keepBusy(list []string) *cluster {
+	c.t.Helper()
+	c.start(list, clientHost)
+	c.serve(clientHost)
+	c.jobs.awaitMore(0, clientHost)
+	c.serve(list...)
+	c.jobs.running.Go(c.jobs.stream)
+	return c
 }
 
 // change starts the new members, and gives the new peers to the old ones, one after the other. It
 // stops the removed members as soon as they are no longer voters.
-func (s *site) change(from, to []string, apply applyFunc) {
-	s.t.Helper()
+func (c *cluster) change(from, to []string, apply applyFunc) {
+	c.t.Helper()
 	began, added := time.Now(), without(to, from)
-	s.start(to, added...)
+	c.start(to, added...)
 	for _, name := range from {
-		apply(s, to, name)
-		s.serve(name)
+		apply(c, to, name)
+		c.serve(name)
 	}
-	s.awaitVoters(to, to...)
-	s.t.Logf("ok   %v to %v: committed after %.1f s", from, to, time.Since(began).Seconds())
-	s.retire(without(from, to)...)
-	s.serve(to...)
-	time.Sleep(s.ttl) // A lease that still depended on the removed members would end now.
+	c.awaitVoters(to, to...)
+	c.t.Logf("ok   %v to %v: committed after %.1f s", from, to, time.Since(began).Seconds())
+	c.retire(without(from, to)...)
+	c.serve(to...)
+	time.Sleep(c.options.ttl) // A lease that still depended on the removed members would end now.
 }
 
 // Three members grow to five and to seven, and shrink to three again.
 func TestGrowAndShrink(t *testing.T) {
 	bothWays(t, func(t testing.TB, apply applyFunc) {
 		list := hosts(3)
-		s := startBusy(t, list)
+		c := startBusy(t, list)
 		for _, n := range []int{5, 7, 3} {
-			s.change(list, hosts(n), apply)
+			c.change(list, hosts(n), apply)
 			list = hosts(n)
 		}
-		s.jobs.expectUndisturbed()
+		c.jobs.expectUndisturbed()
 	})
 }
 
 // All three members are replaced in one edit. The client follows, although all its peers are gone.
 func TestReplaceAll(t *testing.T) {
 	bothWays(t, func(t testing.TB, apply applyFunc) {
-		s := startBusy(t, hosts(3))
-		s.change(hosts(3), hosts(6)[3:], apply)
-		s.jobs.expectUndisturbed()
+		c := startBusy(t, hosts(3))
+		c.change(hosts(3), hosts(6)[3:], apply)
+		c.jobs.expectUndisturbed()
 	})
 }
 
 // h4 replaces h3, which has just died.
 func TestReplaceUnderNewName(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startBusy(t, hosts(3))
-		s.die("h3")
-		s.change(hosts(2), append(hosts(2), "h4"), (*site).reload)
-		s.jobs.expectUndisturbed()
+		c := startBusy(t, hosts(3))
+		c.die("h3")
+		c.change(hosts(2), append(hosts(2), "h4"), (*cluster).reload)
+		c.jobs.expectUndisturbed()
 	})
 }
 
@@ -100,19 +100,19 @@ func TestReplaceUnderNewName(t *testing.T) {
 // touched.
 func TestReplaceUnderSameName(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startBusy(t, hosts(3))
-		s.die("h3")
+		c := startBusy(t, hosts(3))
+		c.die("h3")
 		began := time.Now()
-		s.publish([]string{"h1", "h2", spare})
-		s.start(hosts(3), spare)
-		s.serve(spare)
+		c.publish([]string{"h1", "h2", spare})
+		c.start(hosts(3), spare)
+		c.serve(spare)
 		t.Logf("ok   the new h3 is ready after %.1f s", time.Since(began).Seconds())
 		for _, name := range []string{"h1", "h2", clientHost} {
-			s.awaitAllUp(name)
+			c.awaitAllUp(name)
 		}
-		s.retire("h2") // From now on each lock needs the new h3.
+		c.retire("h2") // From now on each lock needs the new h3.
 		time.Sleep(2 * ttl)
-		s.jobs.expectUndisturbed()
+		c.jobs.expectUndisturbed()
 	})
 }
 
@@ -124,29 +124,29 @@ func TestSlowDNS(t *testing.T) {
 	// update also waits for a time that must exceed the 5 s for which Go caches /etc/hosts.
 	const minReady = 6 * time.Second
 	alone(t, func(t testing.TB) {
-		s, list := startBusy(t, hosts(3)), hosts(5)
-		s.retire("h3")
-		s.volumes = map[string]string{spare: "h3"}
-		s.start(list, spare)
+		c, list := startBusy(t, hosts(3)), hosts(5)
+		c.retire("h3")
+		c.stateOf = map[string]string{spare: "h3"}
+		c.start(list, spare)
 		for began := time.Now(); time.Since(began) < 4*ttl; time.Sleep(moment) {
-			if _, ready := s.readyz(spare); ready {
+			if _, ready := c.readyz(spare); ready {
 				t.Fatalf("FAIL h3 is ready %.1f s after its start, but no voter can reach it", time.Since(began).Seconds())
 			}
 		}
-		reason, _ := s.readyz(spare)
+		reason, _ := c.readyz(spare)
 		t.Logf("ok   h3 is not ready while DNS has its old address: %s", reason)
-		s.publish(slices.Concat(hosts(2), []string{spare}, list[3:]))
-		s.serve(spare)
+		c.publish(slices.Concat(hosts(2), []string{spare}, list[3:]))
+		c.serve(spare)
 		time.Sleep(minReady)
 		for _, pod := range []string{"h2", "h1"} {
-			s.retire(pod) // A pod returns too late for a clean restart.
+			c.retire(pod) // A pod returns too late for a clean restart.
 			time.Sleep(ttl)
-			s.start(list, pod)
-			s.serve(pod)
+			c.start(list, pod)
+			c.serve(pod)
 		}
-		s.start(list, "h4", "h5")
-		s.serve("h4", "h5")
-		s.jobs.expectUndisturbed()
+		c.start(list, "h4", "h5")
+		c.serve("h4", "h5")
+		c.jobs.expectUndisturbed()
 	})
 }
 
@@ -156,37 +156,37 @@ func TestRecover(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		gone, list := hosts(5)[2:], append(hosts(2), "h6")
-		s := startSite(t, setup{ttl: shortTTL}, hosts(5))
-		s.Faults().Isolate(gone...)
-		s.awaitPartition("h6", "h5")
-		s.stop("h1", "h2")
-		s.found(list, list...)
-		s.jobs.contend(s.ttl/4, "h1", "h2", "h3", "h6")
-		s.jobs.awaitMore(0, "h3")
-		time.Sleep(5 * s.ttl)
-		expect(t, s.jobs.holds(list...) == 0, "new peers and init: %d locks, and %d in the majority", s.jobs.holds(list...), s.jobs.holds(gone...))
-		s.awaitMembers("h1", "no lock can be acquired here")
-		before := s.token("h3")
-		s.kill(gone...)
+		c := startConfiguredHosts(t, hostOptions{members: hosts(5), ttl: shortTTL})
+		c.Faults().Isolate(gone...)
+		c.awaitPartition("h6", "h5")
+		c.stop("h1", "h2")
+		c.found(list, list...)
+		c.jobs.contend(c.options.ttl/4, "h1", "h2", "h3", "h6")
+		c.jobs.awaitMore(0, "h3")
+		time.Sleep(5 * c.options.ttl)
+		expect(t, c.jobs.holds(list...) == 0, "new peers and init: %d locks, and %d in the majority", c.jobs.holds(list...), c.jobs.holds(gone...))
+		c.awaitMembers("h1", "no lock can be acquired here")
+		before := c.token("h3")
+		c.kill(gone...)
 
 		recover := func(args ...string) *program {
-			return s.dmutex("h1", slices.Concat([]string{"recover"}, s.flags("h1"), args)...)
+			return c.dmutex("h1", slices.Concat([]string{"recover"}, c.flags("h1"), args)...)
 		}
 		recover("--yes").want(64) // The agent is still running.
-		s.stop("h1")
+		c.stop("h1")
 		unconfirmed := recover()
 		unconfirmed.want(64)
 		expect(t, strings.Contains(unconfirmed.output(), "remove these voters: h2, h3, h4, h5"), "recover says what it would do")
 		recover("--yes").want(0)
 		began := time.Now()
-		s.launch("h1")
-		expectHigherToken(t, before, s.token("h1"))
+		c.launch("h1")
+		expectHigherToken(t, before, c.token("h1"))
 		t.Logf("ok   first token %.1f s after the start of the recovered member", time.Since(began).Seconds())
-		s.awaitVoters(list, list...)
+		c.awaitVoters(list, list...)
 		for _, name := range list {
-			s.jobs.awaitMore(0, name)
+			c.jobs.awaitMore(0, name)
 		}
-		s.jobs.expectSafe()
+		c.jobs.expectSafe()
 	})
 }
 
@@ -198,24 +198,24 @@ func TestLowerTTL(t *testing.T) {
 	for name, partitioned := range map[string]bool{"holder connected": false, "holder partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := startSite(t, setup{ttl: ttl}, hosts(3))
-				s.jobs.contend(forever, "h1")
-				s.jobs.awaitMore(3, "h1")
-				s.jobs.contend(moment, "h2", "h3")
+				c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl})
+				c.jobs.contend(forever, "h1")
+				c.jobs.awaitMore(3, "h1")
+				c.jobs.contend(moment, "h2", "h3")
 				if partitioned {
-					s.Faults().Isolate("h1")
+					c.Faults().Isolate("h1")
 				}
-				s.ttl = shortTTL
-				s.restart(hosts(3), "h3") // It cannot become ready while no other member has its TTL.
-				s.restart(hosts(3), "h2")
+				c.options.ttl = shortTTL
+				c.restart(hosts(3), "h3") // It cannot become ready while no other member has its TTL.
+				c.restart(hosts(3), "h2")
 				began := time.Now()
-				s.jobs.awaitMore(0, "h2", "h3")
+				c.jobs.awaitMore(0, "h2", "h3")
 				t.Logf("     first lock under the new TTL %.1f s after the second restart", time.Since(began).Seconds())
-				s.Faults().Heal()
-				before := s.jobs.holds("h1")
-				s.restart(hosts(3), "h1")
-				s.jobs.awaitMore(before, "h1")
-				s.jobs.expectSafe()
+				c.Faults().Heal()
+				before := c.jobs.holds("h1")
+				c.restart(hosts(3), "h1")
+				c.jobs.awaitMore(before, "h1")
+				c.jobs.expectSafe()
 			})
 		})
 	}
@@ -224,12 +224,12 @@ func TestLowerTTL(t *testing.T) {
 // An agent that no voter lists remains a learner. It disturbs nobody, and says what it waits for.
 func TestUnlistedLearner(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startBusy(t, hosts(3))
-		s.start(hosts(4), "h4")
-		s.awaitMembers("h4", "h4 is listed by 0 of 3 voters")
+		c := startBusy(t, hosts(3))
+		c.start(hosts(4), "h4")
+		c.awaitMembers("h4", "h4 is listed by 0 of 3 voters")
 		time.Sleep(2 * ttl)
-		reason, ready := s.readyz("h4")
-		expect(t, !ready && s.membership("h1").Configuration == 1, "h4 is not ready, and the voters are unchanged: %s", reason)
-		s.jobs.expectUndisturbed()
+		reason, ready := c.readyz("h4")
+		expect(t, !ready && c.membership("h1").Configuration == 1, "h4 is not ready, and the voters are unchanged: %s", reason)
+		c.jobs.expectUndisturbed()
 	})
 }

@@ -15,19 +15,19 @@ import (
 func TestGrowFromOneUnreachableMember(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, list := startSite(t, setup{ttl: shortTTL}, hosts(1)), hosts(3)
-		s.Faults().Isolate("h1")
-		s.awaitPartition("h3", "h1")
-		s.jobs.contend(s.ttl/4, list...)
-		s.found(list, "h2", "h3")
-		s.awaitMembers("h2", "waits for h1")
-		time.Sleep(5 * s.ttl)
-		expect(t, s.jobs.holds("h2", "h3") == 0, "%d locks at the new hosts, and %d at h1", s.jobs.holds("h2", "h3"), s.jobs.holds("h1"))
-		s.Faults().Heal()
-		s.reload(list, "h1")
-		s.awaitVoters(list, list...)
-		s.jobs.awaitMore(0, "h2")
-		s.jobs.expectSafe()
+		c, list := startConfiguredHosts(t, hostOptions{members: hosts(1), ttl: shortTTL}), hosts(3)
+		c.Faults().Isolate("h1")
+		c.awaitPartition("h3", "h1")
+		c.jobs.contend(c.options.ttl/4, list...)
+		c.found(list, "h2", "h3")
+		c.awaitMembers("h2", "waits for h1")
+		time.Sleep(5 * c.options.ttl)
+		expect(t, c.jobs.holds("h2", "h3") == 0, "%d locks at the new hosts, and %d at h1", c.jobs.holds("h2", "h3"), c.jobs.holds("h1"))
+		c.Faults().Heal()
+		c.reload(list, "h1")
+		c.awaitVoters(list, list...)
+		c.jobs.awaitMore(0, "h2")
+		c.jobs.expectSafe()
 	})
 }
 
@@ -37,28 +37,28 @@ func TestMemberSleepsThroughAChange(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		first, second := hosts(5), append(hosts(3), "h6", "h7")
-		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		s.kill("h3")
-		s.start(first, "h4", "h5")
-		s.reload(first, "h1")
-		s.reload(first, "h2")
-		s.awaitVoters(first, "h1", "h2", "h4", "h5")
-		s.start(second, "h6", "h7")
-		s.reload(second, "h2")
-		s.outwait()
-		s.Faults().Isolate("h1", "h4", "h5")
-		s.awaitPartition("h7", "h5")
-		s.kill("h6", "h7")
-		s.start(second, "h3", "h6", "h7")
-		s.jobs.contend(s.ttl/4, "h1", "h6")
-		s.jobs.awaitMore(0, "h1")
-		time.Sleep(10 * s.ttl)
-		expect(t, s.jobs.holds("h6") == 0, "%d locks in the minority, and %d in the majority", s.jobs.holds("h6"), s.jobs.holds("h1"))
-		s.Faults().Heal()
-		s.reload(second, "h1")
-		s.awaitVoters(second, second...)
-		s.jobs.awaitMore(0, "h6")
-		s.jobs.expectSafe()
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL})
+		c.kill("h3")
+		c.start(first, "h4", "h5")
+		c.reload(first, "h1")
+		c.reload(first, "h2")
+		c.awaitVoters(first, "h1", "h2", "h4", "h5")
+		c.start(second, "h6", "h7")
+		c.reload(second, "h2")
+		c.outwait()
+		c.Faults().Isolate("h1", "h4", "h5")
+		c.awaitPartition("h7", "h5")
+		c.kill("h6", "h7")
+		c.start(second, "h3", "h6", "h7")
+		c.jobs.contend(c.options.ttl/4, "h1", "h6")
+		c.jobs.awaitMore(0, "h1")
+		time.Sleep(10 * c.options.ttl)
+		expect(t, c.jobs.holds("h6") == 0, "%d locks in the minority, and %d in the majority", c.jobs.holds("h6"), c.jobs.holds("h1"))
+		c.Faults().Heal()
+		c.reload(second, "h1")
+		c.awaitVoters(second, second...)
+		c.jobs.awaitMore(0, "h6")
+		c.jobs.expectSafe()
 	})
 }
 
@@ -66,16 +66,16 @@ func TestMemberSleepsThroughAChange(t *testing.T) {
 func TestCopiedMember(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		s.sh("cp -a h3 " + spare)
-		s.startTwin()
-		s.jobs.contend(s.ttl/4, "h1", spare)
-		s.awaitMembers("h2", "Warning: h3 runs twice")
-		time.Sleep(5 * s.ttl)
-		s.jobs.awaitMore(s.jobs.holds("h1"), "h1")
-		expect(t, s.membership(spare).Role == "learner", "the copy is a %s", s.membership(spare).Role)
-		s.must(s.Check("h3"))
-		s.jobs.expectSafe()
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL})
+		c.sh("cp -a h3 " + spare)
+		c.startTwin()
+		c.jobs.contend(c.options.ttl/4, "h1", spare)
+		c.awaitMembers("h2", "Warning: h3 runs twice")
+		time.Sleep(5 * c.options.ttl)
+		c.jobs.awaitMore(c.jobs.holds("h1"), "h1")
+		expect(t, c.membership(spare).Role == "learner", "the copy is a %s", c.membership(spare).Role)
+		c.must(c.Check("h3"))
+		c.jobs.expectSafe()
 	})
 }
 
@@ -84,19 +84,19 @@ func TestCopiedMember(t *testing.T) {
 func TestClonedMemberIsReported(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		s.sh("cp -al h3 " + spare)
-		s.startTwin()
-		s.awaitMembers("h2", "Warning: h3 runs twice")
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL})
+		c.sh("cp -al h3 " + spare)
+		c.startTwin()
+		c.awaitMembers("h2", "Warning: h3 runs twice")
 	})
 }
 
 // startTwin starts a second h3 on the spare host. It cannot reach h1, and only its own peers have
 // its address.
-func (s *site) startTwin() {
-	s.partition([]string{"h1"}, []string{spare})
-	s.awaitPartition(spare, "h1")
-	s.start([]string{"h1", "h2", "h3=" + s.address(spare)}, spare)
+func (c *cluster) startTwin() {
+	c.partition([]string{"h1"}, []string{spare})
+	c.awaitPartition(spare, "h1")
+	c.start([]string{"h1", "h2", "h3=" + c.address(spare)}, spare)
 }
 
 // A client with a much longer lease TTL runs in the first seconds of a cluster. It uses the
@@ -104,14 +104,14 @@ func (s *site) startTwin() {
 func TestClientWithALongTTL(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: ttl}, hosts(3))
-		job := s.lineUp("job", "h1", "h2")
-		s.ttl = 5 * time.Minute
-		s.start(hosts(3), clientHost)
-		s.ttl = ttl
-		s.lock(clientHost, "own", "--", "true").want(0)
-		s.kill(clientHost)
-		s.lock("h3", "other", "--wait", "3s", "--", "true").want(0)
-		s.expectServed(job)
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl})
+		job := c.lineUp("job", "h1", "h2")
+		c.options.ttl = 5 * time.Minute
+		c.start(hosts(3), clientHost)
+		c.options.ttl = ttl
+		c.lock(clientHost, "own", "--", "true").want(0)
+		c.kill(clientHost)
+		c.lock("h3", "other", "--wait", "3s", "--", "true").want(0)
+		c.expectServed(job)
 	})
 }

@@ -33,18 +33,19 @@ const (
 	leaseLost   = "DmutexLeaseLost h1"
 )
 
-// monitored is a site whose agents have the monitoring port of docs/operating/METRICS.md.
-type monitored struct {
-	*site
+// monitoring scrapes the agents of a cluster, as docs/operating/METRICS.md describes.
+type monitoring struct {
+	cluster *cluster
 
 	prometheus *fleet.Process
 	client     *fleet.Process // The agent on clientHost. Its API uses TLS.
 	ignored    string         // An alert that may fire at any time.
 }
 
-func startMonitored(t testing.TB) *monitored {
-	t.Helper()
-	m := &monitored{site: startSite(t, setup{ttl: ttl, ca: testca.New(t), sockets: true}, hosts(3))}
+// enableMonitoring opens the monitoring port of each member.
+func enableMonitoring(c *cluster) *monitoring {
+	c.t.Helper()
+	m := &monitoring{cluster: c}
 	for _, host := range hosts(3) {
 		m.configureMonitoring(host, hosts(3), "")
 		m.hangUp(host)
@@ -52,62 +53,64 @@ func startMonitored(t testing.TB) *monitored {
 	return m
 }
 
-func (m *monitored) write(name, text string) { m.must(os.WriteFile(m.path(name), []byte(text), 0o600)) }
-
-func (m *monitored) configureMonitoring(host string, peers []string, more string) {
-	m.write(host+".toml", fmt.Sprintf("peers = %q\n", strings.Join(peers, ","))+guideBlocks(m.t, "operating/METRICS.md", "toml")+more)
+func (m *monitoring) write(name, text string) {
+	m.cluster.must(os.WriteFile(m.cluster.path(name), []byte(text), 0o600))
 }
 
-func (m *monitored) agent(host string) *fleet.Process {
+func (m *monitoring) configureMonitoring(host string, peers []string, more string) {
+	m.write(host+".toml", fmt.Sprintf("peers = %q\n", strings.Join(peers, ","))+guideBlocks(m.cluster.t, "operating/METRICS.md", "toml")+more)
+}
+
+func (m *monitoring) agent(host string) *fleet.Process {
 	if host == clientHost {
 		return m.client
 	}
-	agent, err := m.Agent(host)
-	m.must(err)
+	agent, err := m.cluster.Agent(host)
+	m.cluster.must(err)
 	return agent
 }
 
-func (m *monitored) hangUp(hosts ...string) {
+func (m *monitoring) hangUp(hosts ...string) {
 	for _, host := range hosts {
-		m.must(m.agent(host).Signal(syscall.SIGHUP))
+		m.cluster.must(m.agent(host).Signal(syscall.SIGHUP))
 	}
 }
 
-func (m *monitored) lead(host string) *program {
-	return m.lock(host, "billing", "--", "sleep", "infinity")
+func (m *monitoring) lead(host string) *program {
+	return m.cluster.lock(host, "billing", "--", "sleep", "infinity")
 }
 
 // startPrometheus starts Prometheus with the shipped alerts and without targets.
-func (m *monitored) startPrometheus() {
+func (m *monitoring) startPrometheus() {
 	rules, err := os.ReadFile("../../dmutex/packaging/chart/alerts.yml")
-	m.must(err)
+	m.cluster.must(err)
 	m.write("alerts.yml", regexp.MustCompile(`for: \d+m`).ReplaceAllStringFunc(string(rules), func(wait string) string {
 		minutes, _ := strconv.Atoi(strings.Trim(wait, "for: m"))
 		return fmt.Sprintf("for: %.0fs", (time.Duration(minutes) * alertMinute).Seconds())
 	}))
-	m.write("locks.yml", guideBlocks(m.t, "operating/METRICS.md", "yaml locks.yml"))
+	m.write("locks.yml", guideBlocks(m.cluster.t, "operating/METRICS.md", "yaml locks.yml"))
 	m.scrape()
-	m.programs = map[string][]string{prometheusHost: {"prometheus"}}
-	m.prometheus = m.daemon("Prometheus", m.On(prometheusHost, "--config.file", m.path("prometheus.yml"), "--storage.tsdb.path", m.path("data")))
+	m.cluster.options.programs = map[string][]string{prometheusHost: {"prometheus"}}
+	m.prometheus = m.cluster.daemon("Prometheus", m.cluster.On(prometheusHost, "--config.file", m.cluster.path("prometheus.yml"), "--storage.tsdb.path", m.cluster.path("data")))
 }
 
 // scrape gives Prometheus the configuration of the guide, with these targets.
-func (m *monitored) scrape(targets ...string) {
+func (m *monitoring) scrape(targets ...string) {
 	const listed = "h1.example.net:7990, h2.example.net:7990, h3.example.net:7990"
 	var addrs []string
 	for _, host := range targets {
 		addrs = append(addrs, host+":7990")
 	}
-	config := strings.NewReplacer(listed, strings.Join(addrs, ", "), "15s", "1s").Replace(guideBlocks(m.t, "operating/METRICS.md", "yaml prometheus.yml"))
+	config := strings.NewReplacer(listed, strings.Join(addrs, ", "), "15s", "1s").Replace(guideBlocks(m.cluster.t, "operating/METRICS.md", "yaml prometheus.yml"))
 	m.write("prometheus.yml", "global: {evaluation_interval: 1s}\n"+config)
 	if m.prometheus != nil {
-		m.must(m.prometheus.Signal(syscall.SIGHUP))
+		m.cluster.must(m.prometheus.Signal(syscall.SIGHUP))
 	}
 }
 
 // alerts evaluates a query for alerts. It returns the name of each, and the member, lock or host.
-func (m *monitored) alerts(query string) ([]string, error) {
-	response, err := m.HTTP(prometheusHost).Get("http://127.0.0.1:9090/api/v1/query?query=" + url.QueryEscape(query))
+func (m *monitoring) alerts(query string) ([]string, error) {
+	response, err := m.cluster.HTTP(prometheusHost).Get("http://127.0.0.1:9090/api/v1/query?query=" + url.QueryEscape(query))
 	if err != nil {
 		return nil, err
 	}
@@ -131,18 +134,18 @@ func (m *monitored) alerts(query string) ([]string, error) {
 }
 
 // awaitAlerts waits until exactly these alerts fire, and no other is pending.
-func (m *monitored) awaitAlerts(cause string, want ...string) {
-	m.t.Helper()
+func (m *monitoring) awaitAlerts(cause string, want ...string) {
+	m.cluster.t.Helper()
 	slices.Sort(want)
 	for began := time.Now(); ; time.Sleep(time.Second / 4) {
 		firing, _ := m.alerts(`ALERTS{alertstate="firing"}`)
 		active, err := m.alerts("ALERTS")
 		if err == nil && slices.Equal(firing, want) && slices.Equal(active, want) {
-			m.t.Logf("ok   %s: %q after %.0f s", cause, want, time.Since(began).Seconds())
+			m.cluster.t.Logf("ok   %s: %q after %.0f s", cause, want, time.Since(began).Seconds())
 			return
 		}
 		if time.Since(began) > patience {
-			m.t.Fatalf("FAIL %s: %q fire and %q are active, want %q (error: %v)", cause, firing, active, want, err)
+			m.cluster.t.Fatalf("FAIL %s: %q fire and %q are active, want %q (error: %v)", cause, firing, active, want, err)
 		}
 	}
 }
@@ -154,7 +157,7 @@ func TestAlerts(t *testing.T) {
 		t.Skip("the alerts are not tested: install the program prometheus")
 	}
 	check(t, func(t testing.TB) {
-		m := startMonitored(t)
+		m := enableMonitoring(startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl, ca: testca.New(t), sockets: true}))
 		m.startClient()
 		m.startPrometheus()
 		m.awaitAlerts("no targets", "DmutexNoTargets")
@@ -175,49 +178,49 @@ func TestAlerts(t *testing.T) {
 	})
 }
 
-func (m *monitored) startClient() {
-	names, err := os.ReadFile(m.path("hosts"))
-	m.must(err)
-	m.write("hosts", fmt.Sprintln(string(names)+ipOf(m.address(clientHost)), clientHost))
-	m.ca.Write(m.path("api"), m.ca.Server("localhost"))
+func (m *monitoring) startClient() {
+	names, err := os.ReadFile(m.cluster.path("hosts"))
+	m.cluster.must(err)
+	m.write("hosts", fmt.Sprintln(string(names)+ipOf(m.cluster.address(clientHost)), clientHost))
+	m.cluster.options.ca.Write(m.cluster.path("api"), m.cluster.options.ca.Server("localhost"))
 	m.configureMonitoring(clientHost, hosts(3),
-		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.path("api/tls.crt"), m.path("api/tls.key")))
-	m.client = m.daemon("the client", m.AgentCommand(clientHost))
+		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.cluster.path("api/tls.crt"), m.cluster.path("api/tls.key")))
+	m.client = m.cluster.daemon("the client", m.cluster.AgentCommand(clientHost))
 }
 
 // breakMembers kills one member and then another. Afterward, a leader runs on h2.
-func (m *monitored) breakMembers() {
+func (m *monitoring) breakMembers() {
 	m.lead("h1")
 	m.awaitAlerts("a leader")
-	m.kill("h3")
+	m.cluster.kill("h3")
 	m.awaitAlerts("one dead member", "DmutexMemberDown h3", "DmutexNoSpareMember")
-	m.kill("h2")
+	m.cluster.kill("h2")
 	m.awaitAlerts("two dead members", "DmutexMemberDown h2", "DmutexMemberDown h3", "DmutexNoQuorum", "DmutexLockHasNoHolder billing", leaseLost)
 	m.ignored = leaseLost
-	m.launch("h2")
-	m.launch("h3")
+	m.cluster.launch("h2")
+	m.cluster.launch("h3")
 	m.lead("h2")
 	m.awaitAlerts("all members are back")
 }
 
-func (m *monitored) restartAll() {
+func (m *monitoring) restartAll() {
 	began := time.Now()
 	for _, host := range hosts(3) {
-		m.dmutex(host, "members", "--ok-to-stop", "--wait", "1m").want(0)
-		m.stop(host)
+		m.cluster.dmutex(host, "members", "--ok-to-stop", "--wait", "1m").want(0)
+		m.cluster.stop(host)
 		time.Sleep(time.Second) // Prometheus sees the dead target.
-		m.launch(host)
-		m.awaitReadyz(host)
+		m.cluster.launch(host)
+		m.cluster.awaitReadyz(host)
 	}
 	time.Sleep(3 * alertMinute)
 	fired, err := m.alerts(fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing"}[%dms])`, time.Since(began).Milliseconds()))
-	expect(stall.Timing(m.t), err == nil && len(fired) == 0, "a rolling restart has raised %q (error: %v)", fired, err)
+	expect(stall.Timing(m.cluster.t), err == nil && len(fired) == 0, "a rolling restart has raised %q (error: %v)", fired, err)
 }
 
-func (m *monitored) breakStorage() {
+func (m *monitoring) breakStorage() {
 	limitFiles := func(size uint64) {
 		for _, host := range []string{"h1", "h3"} {
-			m.must(unix.Prlimit(m.agent(host).PID(), unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: size, Max: unix.RLIM_INFINITY}, nil))
+			m.cluster.must(unix.Prlimit(m.agent(host).PID(), unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: size, Max: unix.RLIM_INFINITY}, nil))
 		}
 	}
 	limitFiles(0)
@@ -225,30 +228,30 @@ func (m *monitored) breakStorage() {
 	limitFiles(unix.RLIM_INFINITY)
 	m.awaitAlerts("they can write again")
 
-	m.lock("h1", "failing", "--once", "ever", "--", "false").want(1)
-	m.lock("h1", "missing", "--once", "5s", "--", "true").want(0)
-	m.sh("mv h3 moved")
+	m.cluster.lock("h1", "failing", "--once", "ever", "--", "false").want(1)
+	m.cluster.lock("h1", "missing", "--once", "5s", "--", "true").want(0)
+	m.cluster.sh("mv h3 moved")
 	m.awaitAlerts("a failed job, a missing run and a moved directory", "DmutexJobFailed failing", "DmutexJobFailed missing", "DmutexStatusWarning")
-	m.lock("h3", "failing", "--once", "ever", "--", "true").want(0)
-	m.dmutex("h3", "jobs", "--forget", "missing").want(0)
-	m.sh("mv moved h3")
+	m.cluster.lock("h3", "failing", "--once", "ever", "--", "true").want(0)
+	m.cluster.dmutex("h3", "jobs", "--forget", "missing").want(0)
+	m.cluster.sh("mv moved h3")
 	m.awaitAlerts("a success, a forgotten job and the directory in its place")
 }
 
 // overload gives h3 more waiting callers than it has file descriptors.
-func (m *monitored) overload() {
+func (m *monitoring) overload() {
 	const files = 256
 	var usual unix.Rlimit
 	pid := m.agent("h3").PID()
-	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &usual))
-	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files, Max: usual.Max}, nil))
-	ctx, cancel := context.WithCancel(m.t.Context())
+	m.cluster.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &usual))
+	m.cluster.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files, Max: usual.Max}, nil))
+	ctx, cancel := context.WithCancel(m.cluster.t.Context())
 	defer cancel()
 	var callers sync.WaitGroup
 	for range files {
 		callers.Go(func() {
 			for ctx.Err() == nil {
-				_, _ = m.Acquire(ctx, "h3", "billing") // The leader keeps this lock.
+				_, _ = m.cluster.Acquire(ctx, "h3", "billing") // The leader keeps this lock.
 				time.Sleep(time.Second)
 			}
 		})
@@ -256,11 +259,11 @@ func (m *monitored) overload() {
 	m.awaitAlerts("too many callers", "DmutexOverloaded")
 	cancel()
 	callers.Wait()
-	m.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &usual, nil))
+	m.cluster.must(unix.Prlimit(pid, unix.RLIMIT_NOFILE, &usual, nil))
 	m.awaitAlerts("the callers have left")
 }
 
-func (m *monitored) breakCertificates() {
+func (m *monitoring) breakCertificates() {
 	m.renewCertificates(5*day, 20*day)
 	m.awaitAlerts("old certificates", "DmutexCertificateExpiresSoon h1", "DmutexCAExpiresSoon", "DmutexAPICertificateExpiresSoon "+clientHost)
 	m.renewCertificates(100*day, 1000*day)
@@ -268,28 +271,28 @@ func (m *monitored) breakCertificates() {
 }
 
 // renewCertificates sets the lifetime of the certificates of h1 and of the API, and that of the CA.
-func (m *monitored) renewCertificates(life, caLife time.Duration) {
-	m.ca = m.ca.Reissue(testca.ValidFor(caLife))
-	m.ca.Write(m.path("keys", "h1"), m.ca.Member("dmutex", "h1", testca.ValidFor(life)))
-	m.ca.Write(m.path("api"), m.ca.Server("localhost", testca.ValidFor(life)))
+func (m *monitoring) renewCertificates(life, caLife time.Duration) {
+	m.cluster.options.ca = m.cluster.options.ca.Reissue(testca.ValidFor(caLife))
+	m.cluster.options.ca.Write(m.cluster.path("keys", "h1"), m.cluster.options.ca.Member("dmutex", "h1", testca.ValidFor(life)))
+	m.cluster.options.ca.Write(m.cluster.path("api"), m.cluster.options.ca.Server("localhost", testca.ValidFor(life)))
 	for _, host := range append(hosts(3), clientHost) {
-		m.write("keys/"+host+"/ca.crt", string(m.ca.PEM))
+		m.write("keys/"+host+"/ca.crt", string(m.cluster.options.ca.PEM))
 		m.hangUp(host)
 	}
 }
 
-func (m *monitored) breakOtherNodes() {
-	m.partition([]string{clientHost}, hosts(3))
-	m.reload(hosts(3), "h3") // This configuration has no monitoring port.
+func (m *monitoring) breakOtherNodes() {
+	m.cluster.partition([]string{clientHost}, hosts(3))
+	m.cluster.reload(hosts(3), "h3") // This configuration has no monitoring port.
 	m.configureMonitoring("h4", hosts(4), "")
-	m.launch("h4")
+	m.cluster.launch("h4")
 	m.scrape("h1", "h2", "h3", "h4", clientHost)
 	m.awaitAlerts("a partitioned client, a closed port and an unlisted member",
 		"DmutexNodeIsolated "+clientHost, "DmutexTargetDown h3", "DmutexMemberNotJoining h4")
-	m.partition(nil, nil)
+	m.cluster.partition(nil, nil)
 	m.configureMonitoring("h3", hosts(3), "")
 	m.hangUp("h3")
-	m.retire("h4")
+	m.cluster.retire("h4")
 	m.scrape("h4")
 	m.awaitAlerts("the only target is switched off", "DmutexNoMemberScraped")
 	m.scrape(clientHost)
@@ -299,28 +302,28 @@ func (m *monitored) breakOtherNodes() {
 }
 
 // checkDashboard checks that each query of the dashboard has a result.
-func (m *monitored) checkDashboard() {
+func (m *monitoring) checkDashboard() {
 	text, err := os.ReadFile("../../../docs/operating/grafana-dashboard.json")
-	m.must(err)
+	m.cluster.must(err)
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	m.must(json.Unmarshal(text, &dashboard))
+	m.cluster.must(json.Unmarshal(text, &dashboard))
 	variables := strings.NewReplacer("$job", "dmutex", "$namespace", ".*", "$cluster", ".*", "$__rate_interval", "1m")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			if found, err := m.alerts(variables.Replace(target.Expr)); len(found) == 0 {
-				m.t.Errorf("FAIL the dashboard's query %s has no result (error: %v)", target.Expr, err)
+				m.cluster.t.Errorf("FAIL the dashboard's query %s has no result (error: %v)", target.Expr, err)
 			}
 		}
 	}
 }
 
-func (m *monitored) expectAllAlertsFired() {
+func (m *monitoring) expectAllAlertsFired() {
 	fired, err := m.alerts(`count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`)
-	m.must(err)
-	rules, err := os.ReadFile(m.path("alerts.yml"))
-	m.must(err)
+	m.cluster.must(err)
+	rules, err := os.ReadFile(m.cluster.path("alerts.yml"))
+	m.cluster.must(err)
 	all := strings.Count(string(rules), "- alert:")
-	expect(m.t, len(fired) == all, "%d of %d alerts have fired and ended", len(fired), all)
+	expect(m.cluster.t, len(fired) == all, "%d of %d alerts have fired and ended", len(fired), all)
 }

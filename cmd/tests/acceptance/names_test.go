@@ -21,9 +21,9 @@ import (
 // A service locks a new name for each order, so the members' tables of high-water marks turn over.
 func TestManyNamesDelayNoOtherLock(t *testing.T) {
 	const names, perSecond, roundTrip = 150_000, 200, 80 * time.Millisecond
-	c := start(t, fleet.Config{
+	c := startCluster(t, fleet.Config{
 		Members: fleet.Names(3), Network: fleet.Relays,
-		Flags: func(string) []string { return []string{"--ttl", proxy.DefaultLeaseTTL.String()} },
+		TTL: proxy.DefaultLeaseTTL,
 	})
 	leader, err := c.Client("n2").Lock(t.Context(), "leader", client.Options{PrefetchToken: true})
 	c.must(err)

@@ -75,38 +75,38 @@ func TestOnceOutlivesItsHost(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		runner string
-		fault  func(s *site) (askers []string)
+		fault  func(c *cluster) (askers []string)
 	}{
-		"killed":          {"h1", func(s *site) []string { s.kill("h1"); return []string{"h2", "h3"} }},
-		"rebooted":        {"h1", func(s *site) []string { s.kill("h1"); s.launch("h1"); return hosts(3) }},
-		"partitioned":     {"h1", func(s *site) []string { s.Faults().Isolate("h1"); return []string{"h2", "h3"} }},
-		"a sidecar exits": {clientHost, func(s *site) []string { s.retire(clientHost); return hosts(3) }},
-		"all reboot, and one stays down": {"h1", func(s *site) []string {
-			s.kill(hosts(3)...)
-			s.launch("h2")
-			s.launch("h3")
+		"killed":          {"h1", func(c *cluster) []string { c.kill("h1"); return []string{"h2", "h3"} }},
+		"rebooted":        {"h1", func(c *cluster) []string { c.kill("h1"); c.launch("h1"); return hosts(3) }},
+		"partitioned":     {"h1", func(c *cluster) []string { c.Faults().Isolate("h1"); return []string{"h2", "h3"} }},
+		"a sidecar exits": {clientHost, func(c *cluster) []string { c.retire(clientHost); return hosts(3) }},
+		"all reboot, and one stays down": {"h1", func(c *cluster) []string {
+			c.kill(hosts(3)...)
+			c.launch("h2")
+			c.launch("h3")
 			return []string{"h2", "h3"}
 		}},
-		"each disk is replaced": {"h1", func(s *site) []string {
+		"each disk is replaced": {"h1", func(c *cluster) []string {
 			for _, host := range hosts(3) {
-				s.kill(host)
-				s.must(os.RemoveAll(s.StateDir(host)))
-				s.start(hosts(3), host)
-				s.awaitReadyz(hosts(3)...)
+				c.kill(host)
+				c.must(os.RemoveAll(c.StateDir(host)))
+				c.start(hosts(3), host)
+				c.awaitReadyz(hosts(3)...)
 			}
 			return hosts(3)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-				s.start(hosts(3), clientHost)
-				job := s.newOnceJob("ever", "true")
+				c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL})
+				c.start(hosts(3), clientHost)
+				job := c.newOnceJob("ever", "true")
 				job.expectRuns(1, job.ask(test.runner)...)
-				askers := test.fault(s)
-				time.Sleep(3 * s.ttl) // Every lease has expired.
+				askers := test.fault(c)
+				time.Sleep(3 * c.options.ttl) // Every lease has expired.
 				job.expectRuns(1, job.ask(askers...)...)
-				jobs := s.dmutex(askers[0], "jobs")
+				jobs := c.dmutex(askers[0], "jobs")
 				jobs.want(0)
 				expect(t, strings.Contains(jobs.output(), "nightly  succeeded  "), "dmutex jobs shows the success")
 			})
@@ -116,8 +116,8 @@ func TestOnceOutlivesItsHost(t *testing.T) {
 
 // startWithClock starts three members. The argument clock is the program of n3.
 func startWithClock(t testing.TB, leaseTTL time.Duration, clock []string) *cluster {
-	return start(t, fleet.Config{
-		Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", leaseTTL.String()} },
+	return startCluster(t, fleet.Config{
+		Members: fleet.Names(3), TTL: leaseTTL,
 		ProgramOn: func(host string) []string { return map[string][]string{"n3": clock}[host] },
 	})
 }
@@ -173,7 +173,7 @@ func TestOnceBehindAHungJob(t *testing.T) {
 		t.Run(fmt.Sprint("status ", status), func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				const tick, waiters = 150 * time.Millisecond, 25
-				c := startMembers(t, 3)
+				c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 				hang, end := newGate(t)
 				job := c.newOnceJob("1s", fmt.Sprint(hang, "; exit ", status))
 				hung := job.ask("n1")[0]
@@ -203,12 +203,12 @@ func TestOnceAfterALongPartition(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		const hour = 500 * time.Millisecond
-		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		job := s.newOnceJob((24 * hour).String(), "true")
-		s.Faults().Isolate("h1")
-		s.awaitPartition("h2", "h1")
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL})
+		job := c.newOnceJob((24 * hour).String(), "true")
+		c.Faults().Isolate("h1")
+		c.awaitPartition("h2", "h1")
 		sleepUntilMultiple(24 * hour)
-		time.AfterFunc(15*hour, s.Faults().Heal)
+		time.AfterFunc(15*hour, c.Faults().Heal)
 		for days, night := 1, time.Tick(24*hour); days <= 3; days++ {
 			if days > 1 {
 				<-night
@@ -236,7 +236,7 @@ func TestOnceAfterFirewallsForget(t *testing.T) {
 // If the host of a job dies before its success is recorded, the job runs again.
 func TestOnceRunsAgainWithoutARecord(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startMembers(t, 3)
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 		work, end := newGate(t)
 		job := c.newOnceJob("ever", work)
 		first := job.ask("n1")[0]

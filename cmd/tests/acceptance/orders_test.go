@@ -37,23 +37,23 @@ func inOrders(t *testing.T, f func(t testing.TB, r *rand.Rand)) {
 }
 
 // outwait lets a startup wait pass, and leaves time for a violation after it.
-func (s *site) outwait() { time.Sleep(s.ttl * 3 / 2) }
+func (c *cluster) outwait() { time.Sleep(c.options.ttl * 3 / 2) }
 
 // play performs the steps in a random order, and heals the network. The agents must then acquire
 // locks.
-func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
-	s.t.Helper()
+func (c *cluster) play(r *rand.Rand, steps []step, agents ...string) {
+	c.t.Helper()
 	r.Shuffle(len(steps), func(a, b int) { steps[a], steps[b] = steps[b], steps[a] })
 	var done []string
 	for _, step := range steps {
 		step.do()
 		done = append(done, step.what)
 	}
-	s.t.Logf("     %s", strings.Join(done, ", "))
-	s.outwait()
-	s.Faults().Heal()
+	c.t.Logf("     %s", strings.Join(done, ", "))
+	c.outwait()
+	c.Faults().Heal()
 	for _, agent := range agents {
-		s.jobs.awaitMore(s.jobs.holds(agent), agent)
+		c.jobs.awaitMore(c.jobs.holds(agent), agent)
 	}
 }
 
@@ -61,34 +61,34 @@ func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
 // their own peers, and so are h3, h4 and h5.
 func TestHalfway(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
-		s, list := startSite(t, setup{ttl: shortTTL}, hosts(3)), hosts(5)
-		defer s.jobs.expectSafe()
-		s.play(r, []step{
-			{"start h4", func() { s.start(list, "h4") }},
-			{"start h5", func() { s.start(list, "h5") }},
-			{"restart h3", func() { s.restart(list, "h3") }},
-			{"wait", s.outwait},
-			{"lock at h1", func() { s.jobs.contend(s.ttl/4, "h1") }},
-			{"lock at h4", func() { s.jobs.contend(s.ttl/4, "h4") }},
+		c, list := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: shortTTL}), hosts(5)
+		defer c.jobs.expectSafe()
+		c.play(r, []step{
+			{"start h4", func() { c.start(list, "h4") }},
+			{"start h5", func() { c.start(list, "h5") }},
+			{"restart h3", func() { c.restart(list, "h3") }},
+			{"wait", c.outwait},
+			{"lock at h1", func() { c.jobs.contend(c.options.ttl/4, "h1") }},
+			{"lock at h4", func() { c.jobs.contend(c.options.ttl/4, "h4") }},
 		}, "h1", "h4")
 		// Without a partition the first request gets every grant, which would hide a wrong quorum.
-		s.Faults().Isolate("h1", "h2")
-		s.outwait()
-		s.outwait()
+		c.Faults().Isolate("h1", "h2")
+		c.outwait()
+		c.outwait()
 	})
 }
 
 // randomPartition separates one or two hosts from the others until the next partition. The given
 // number of bridges still reach both sides. Only with a bridge can both sides reach a majority of
 // two consecutive configurations.
-func (s *site) randomPartition(r *rand.Rand, all []string, bridges int) step {
+func (c *cluster) randomPartition(r *rand.Rand, all []string, bridges int) step {
 	all = slices.Clone(all)
 	r.Shuffle(len(all), func(a, b int) { all[a], all[b] = all[b], all[a] })
 	n := 1 + r.IntN(2)
 	side, other := all[:n], all[n+bridges:]
 	return step{fmt.Sprint("partition ", side, " from ", other), func() {
-		s.partition(side, other)
-		s.outwait()
+		c.partition(side, other)
+		c.outwait()
 	}}
 }
 
@@ -98,21 +98,21 @@ func TestChangeDuringPartitions(t *testing.T) {
 		all := hosts(5)
 		from, to := all[:3+r.IntN(2)], all[r.IntN(3):]
 		t.Logf("     %v to %v", from, to)
-		s := startSite(t, setup{ttl: shortTTL}, from)
-		defer s.jobs.expectSafe()
-		s.jobs.contend(s.ttl/10, all...)
+		c := startConfiguredHosts(t, hostOptions{members: from, ttl: shortTTL})
+		defer c.jobs.expectSafe()
+		c.jobs.contend(c.options.ttl/10, all...)
 		var steps []step
 		for _, name := range all {
 			switch {
 			case !slices.Contains(from, name):
-				steps = append(steps, step{"start " + name, func() { s.start(to, name) }})
+				steps = append(steps, step{"start " + name, func() { c.start(to, name) }})
 			case r.IntN(2) == 0:
-				steps = append(steps, step{"restart " + name, func() { s.restart(to, name) }})
+				steps = append(steps, step{"restart " + name, func() { c.restart(to, name) }})
 			default:
-				steps = append(steps, step{"reload " + name, func() { s.reload(to, name) }})
+				steps = append(steps, step{"reload " + name, func() { c.reload(to, name) }})
 			}
 		}
-		s.play(r, append(steps, s.randomPartition(r, all, 0), s.randomPartition(r, all, 1)), to...)
-		s.awaitVoters(to, to...)
+		c.play(r, append(steps, c.randomPartition(r, all, 0), c.randomPartition(r, all, 1)), to...)
+		c.awaitVoters(to, to...)
 	})
 }

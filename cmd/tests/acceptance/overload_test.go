@@ -169,7 +169,7 @@ func dialsOf(c *cluster, clients []*dmutex.Node) (dials []int) {
 // Cron starts all commands of a minute at once, here on 0.7 cores and with the default TTL.
 func TestBurstOfCommands(t *testing.T) {
 	const commands = 500
-	c := start(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "15s"} }})
+	c := startCluster(t, fleet.Config{Members: fleet.Names(3), TTL: 15 * time.Second})
 	const script = `read start; for i in $(seq $0); do "$@" "job-$i" --once ever -- echo ran & done; wait`
 	lock := c.On(c.Nodes()[0], "lock")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -65,9 +65,7 @@ func spread(results []partitionTimes, of func(partitionTimes) time.Duration) str
 // partitionHolder partitions n1 while it holds a lock for which n3 waits.
 func partitionHolder(t testing.TB, links func(from, to string) lab.Link) partitionTimes {
 	t.Helper()
-	c := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, Flags: func(string) []string {
-		return []string{"--ttl", cutTTL.String()}
-	}})
+	c := startCluster(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, TTL: *cutTTL})
 	j := newJournal(t)
 	holder := c.lock("n1", "job", "--", "sh", "-c", stubborn(j))
 	poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })

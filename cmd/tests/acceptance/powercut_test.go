@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 	"github.com/treequorum/dmutex/node/lab/testseed"
@@ -41,22 +42,22 @@ func (o *outages) run() error {
 		time.Sleep(o.upTo(shortTTL * 3 / 2))
 		return o.cutPower(o.choice.IntN(20))
 	}
-	ctx, cancel := context.WithTimeout(o.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(o.cluster.t.Context(), patience)
 	defer cancel()
-	if err := cmp.Or(o.AwaitReady(ctx, o.running...), retry(ctx, o.checkToken)); err != nil {
+	if err := cmp.Or(o.cluster.AwaitReady(ctx, o.running...), retry(ctx, o.checkToken)); err != nil {
 		return err
 	}
 	if o.choice.IntN(6) == 0 {
 		return cmp.Or(o.useUpTokens(ctx), o.cutPower(0))
 	}
-	if err := retry(ctx, func(ctx context.Context) error { return o.verify(ctx, o.Client(o.running[0])) }); err != nil {
+	if err := retry(ctx, func(ctx context.Context) error { return o.verify(ctx, o.cluster.Client(o.running[0])) }); err != nil {
 		return err
 	}
 	var writers sync.WaitGroup
 	defer writers.Wait()
 	defer cancel()
 	for i := range 4 {
-		agent, names := o.Client(o.running[i%len(o.running)]), fmt.Sprint(i, "/", o.choice.Uint32(), "/")
+		agent, names := o.cluster.Client(o.running[i%len(o.running)]), fmt.Sprint(i, "/", o.choice.Uint32(), "/")
 		writers.Go(func() { o.work(ctx, agent, fmt.Sprint("counter", i), names) })
 	}
 	o.watchPurges(o.upTo(5 * shortTTL))
@@ -83,13 +84,13 @@ func (o *outages) boot() error {
 	if err := o.checkCeilings(); err != nil {
 		return err
 	}
-	o.running = append([]string{}, o.Nodes()...)
+	o.running = append([]string{}, o.cluster.Nodes()...)
 	o.choice.Shuffle(len(o.running), func(i, j int) { o.running[i], o.running[j] = o.running[j], o.running[i] })
 	if o.acknowledged > 0 && o.choice.IntN(3) == 0 {
 		o.running = o.running[:2]
 	}
 	for _, name := range o.running {
-		if err := o.Start(o.t.Context(), name); err != nil {
+		if err := o.cluster.Start(o.cluster.t.Context(), name); err != nil {
 			return err
 		}
 	}
@@ -99,9 +100,9 @@ func (o *outages) boot() error {
 // checkCeilings reads the state files, because a token can rise by chance after a lost ceiling.
 func (o *outages) checkCeilings() error {
 	covering := 0
-	for _, name := range o.Nodes() {
+	for _, name := range o.cluster.Nodes() {
 		var file struct{ State struct{ Ceiling uint64 } }
-		text, _ := os.ReadFile(filepath.Join(o.StateDir(name), "state", "state.json"))
+		text, _ := os.ReadFile(filepath.Join(o.cluster.StateDir(name), "state", "state.json"))
 		_ = json.Unmarshal(text, &file) // A missing or damaged file covers nothing.
 		if file.State.Ceiling >= o.token {
 			covering++
@@ -114,11 +115,11 @@ func (o *outages) checkCeilings() error {
 }
 
 func (o *outages) checkToken(ctx context.Context) error {
-	lease, err := o.Client(o.running[0]).Lock(ctx, "token", client.Options{MaxWait: 5 * shortTTL})
+	lease, err := o.cluster.Client(o.running[0]).Lock(ctx, "token", client.Options{MaxWait: 5 * shortTTL})
 	if err != nil {
 		return err
 	}
-	defer lease.Unlock(o.t.Context())
+	defer lease.Unlock(o.cluster.t.Context())
 	token, err := lease.Token(ctx)
 	if err == nil && token <= o.token {
 		return fmt.Errorf("%w: the token %d follows %d", errLostWrite, token, o.token)
@@ -164,7 +165,7 @@ func (o *outages) work(ctx context.Context, agent *client.Client, counter, prefi
 func (o *outages) watchPurges(d time.Duration) {
 	most, purged := 0, false
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		if stored, err := o.Metric(o.t.Context(), o.running[0], isStoredNames); err == nil {
+		if stored, err := o.cluster.Metric(o.cluster.t.Context(), o.running[0], isStoredNames); err == nil {
 			purged = purged || stored < most
 			most = max(most, stored)
 		}
@@ -184,7 +185,7 @@ func (o *outages) cutPower(requests int) error {
 	o.do(o.cut)
 	var errs []error
 	for _, name := range o.running {
-		agent, err := o.Agent(name)
+		agent, err := o.cluster.Agent(name)
 		if err == nil && strings.Contains(agent.Stderr(), "is a copy") {
 			err = fmt.Errorf("%s has mistaken its directory for a copy", name)
 		}
@@ -192,7 +193,7 @@ func (o *outages) cutPower(requests int) error {
 	}
 	o.unmount()
 	o.powerOn()
-	o.sh(mountScript, o.Nodes()...)
+	o.sh(mountScript, o.cluster.Nodes()...)
 	return errors.Join(errs...)
 }
 
@@ -201,8 +202,9 @@ func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...srcedit.E
 	seed := cmp.Or(*firstSeed, testseed.New(t))
 	t.Logf("     replay: .ci/acceptance -run '^%s$' -seed %d", t.Name(), seed)
 	program := buildWith(t, append(edits, shortcuts()...)...)
-	o := &outages{volumes: newVolumes(t, seed, fileSystem, program), choice: rand.New(rand.NewPCG(seed, 0))}
-	o.Init(o.Nodes()[0])
+	v := mountVolumes(newRack(t, seed, fleet.Names(3)), newVolumeCluster(t, program), fileSystem)
+	o := &outages{volumes: v, choice: rand.New(rand.NewPCG(seed, 0))}
+	o.cluster.Init(o.cluster.Nodes()[0])
 	for cut := range cuts {
 		if err := o.run(); err != nil {
 			return o, fmt.Errorf("after %d power cuts: %w", cut, err)
@@ -213,7 +215,7 @@ func cutRepeatedly(t *testing.T, fileSystem string, cuts int, edits ...srcedit.E
 	if err := o.boot(); err != nil {
 		return o, err
 	}
-	return o, retry(ctx, func(ctx context.Context) error { return o.verify(ctx, o.Client(o.running[0])) })
+	return o, retry(ctx, func(ctx context.Context) error { return o.verify(ctx, o.cluster.Client(o.running[0])) })
 }
 
 // Acknowledged writes, deletions and tokens survive when all members lose power at the same

@@ -17,69 +17,68 @@ import (
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
-// secureAgent is an agent whose API uses TLS, and has a token for each role.
-type secureAgent struct {
-	*cluster
+// secureAPI is the API of the agent n1 with TLS, and with a token for each role.
+type secureAPI struct {
+	cluster *cluster
 
-	dir   string
 	api   string
 	flags []string
 	agent *program
 }
 
-func startSecure(t testing.TB) *secureAgent {
+// serveSecureAPI creates the certificates and tokens, and starts n1 with them.
+func serveSecureAPI(c *cluster) *secureAPI {
+	t := c.t
 	t.Helper()
-	s := &secureAgent{cluster: newCluster(t, fleet.Config{Members: fleet.Names(1)}), dir: t.TempDir()}
-	s.api = "https://localhost" + strings.TrimPrefix(s.API("n1"), "127.0.0.1")
+	s := &secureAPI{cluster: c}
+	s.api = "https://localhost" + strings.TrimPrefix(s.cluster.API("n1"), "127.0.0.1")
 	for _, dir := range []string{"old", "new"} {
 		ca := testca.New(t)
-		ca.Write(s.path(dir), ca.Server("localhost"))
+		ca.Write(s.cluster.path(dir), ca.Server("localhost"))
 	}
 	for _, args := range [][]string{
-		{"--out", s.path("admin")},
-		{"--out", s.path("read"), "--role", "read"},
-		{"--out", s.path("lock"), "--role", "lock", "--prefix", "billing/"},
+		{"--out", s.cluster.path("admin")},
+		{"--out", s.cluster.path("read"), "--role", "read"},
+		{"--out", s.cluster.path("lock"), "--role", "lock", "--prefix", "billing/"},
 	} {
-		s.dmutex("", append([]string{"keygen"}, args...)...).want(0)
+		s.cluster.dmutex("", append([]string{"keygen"}, args...)...).want(0)
 	}
 	s.install("old", "read", "lock", "admin")
 	s.flags = []string{
-		"agent", "--peers", "n1=" + s.address("n1"), "--name", "n1", "--api", s.API("n1"),
-		"--api-token-file", s.path("tokens"), "--api-cert-file", s.path("tls.crt"), "--api-key-file", s.path("tls.key"),
+		"agent", "--peers", "n1=" + s.cluster.address("n1"), "--name", "n1", "--api", s.cluster.API("n1"),
+		"--api-token-file", s.cluster.path("tokens"), "--api-cert-file", s.cluster.path("tls.crt"), "--api-key-file", s.cluster.path("tls.key"),
 	}
 	s.startAgent("old")
 	return s
 }
 
-func (s *secureAgent) path(name string) string { return filepath.Join(s.dir, name) }
-
-func (s *secureAgent) startAgent(ca string) {
-	s.agent = s.dmutex("", append(slices.Clone(s.flags), "--state", s.StateDir("n1"))...)
-	poll.Until(s.t, patience, "the agent is ready", func() bool { return s.as(ca, "admin", "init").wait() == 0 })
+func (s *secureAPI) startAgent(ca string) {
+	s.agent = s.cluster.dmutex("", append(slices.Clone(s.flags), "--state", s.cluster.StateDir("n1"))...)
+	poll.Until(s.cluster.t, patience, "the agent is ready", func() bool { return s.as(ca, "admin", "init").wait() == 0 })
 }
 
 // install writes the files of the agent.
-func (s *secureAgent) install(ca string, tokens ...string) {
+func (s *secureAPI) install(ca string, tokens ...string) {
 	for target, sources := range map[string][]string{"tokens": tokens, "tls.crt": {ca + "/tls.crt"}, "tls.key": {ca + "/tls.key"}} {
 		var all []byte
 		for _, source := range sources {
-			text, err := os.ReadFile(s.path(source))
-			s.must(err)
+			text, err := os.ReadFile(s.cluster.path(source))
+			s.cluster.must(err)
 			all = append(all, text...)
 		}
-		s.must(os.WriteFile(s.path(target), all, 0o600))
+		s.cluster.must(os.WriteFile(s.cluster.path(target), all, 0o600))
 	}
 }
 
 // as starts a command that trusts a CA and has a token.
-func (s *secureAgent) as(ca, token, command string, args ...string) *program {
-	access := []string{command, "--api", s.api, "--api-ca-file", s.path(ca + "/ca.crt"), "--api-token-file", s.path(token)}
-	return s.job("n1", append(access, args...)...)
+func (s *secureAPI) as(ca, token, command string, args ...string) *program {
+	access := []string{command, "--api", s.api, "--api-ca-file", s.cluster.path(ca + "/ca.crt"), "--api-token-file", s.cluster.path(token)}
+	return s.cluster.job("n1", append(access, args...)...)
 }
 
 func TestLeastPrivilegeOfEachCommand(t *testing.T) {
 	check(t, func(t testing.TB) {
-		s := startSecure(t)
+		s := serveSecureAPI(newCluster(t, fleet.Config{Members: fleet.Names(1)}))
 		// The statuses are those for the tokens read, lock (with the prefix billing/) and admin.
 		for line, want := range map[string][3]int{
 			"lock billing/a -- true": {77, 0, 0},
@@ -114,12 +113,12 @@ func TestLeastPrivilegeOfEachCommand(t *testing.T) {
 
 func TestLeastPrivilegeOfAForcedUnlock(t *testing.T) {
 	check(t, func(t testing.TB) {
-		s, j := startSecure(t), newJournal(t)
+		s, j := serveSecureAPI(newCluster(t, fleet.Config{Members: fleet.Names(1)})), newJournal(t)
 		holder := s.as("old", "lock", "lock", "billing/a", "--", "sh", "-c", stubborn(j))
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 		s.as("old", "lock", "unlock", "--force", "--yes", "billing/a").want(77)
 		// The guard of a suspended job learns of the forced unlock from a connection that uses TLS.
-		s.must(holder.Signal(syscall.SIGTSTP))
+		s.cluster.must(holder.Signal(syscall.SIGTSTP))
 		poll.UntilFinal(t, patience, "the job is suspended", func() bool {
 			text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(holder.PID()), "status"))
 			return strings.Contains(string(text), "State:\tT")
@@ -131,25 +130,25 @@ func TestLeastPrivilegeOfAForcedUnlock(t *testing.T) {
 
 func TestLeastPrivilegeAcrossRestartAndRotation(t *testing.T) {
 	check(t, func(t testing.TB) {
-		s, j := startSecure(t), newJournal(t)
+		s, j := serveSecureAPI(newCluster(t, fleet.Config{Members: fleet.Names(1)})), newJournal(t)
 		began := time.Now()
 		holder := s.as("old", "lock", "lock", "billing/a", "--", "sh", "-c", stubborn(j))
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
-		s.must(s.agent.Signal(syscall.SIGTERM))
+		s.cluster.must(s.agent.Signal(syscall.SIGTERM))
 		s.agent.want(0)
 		s.startAgent("old")
 		time.Sleep(ttl)
 		s.install("new", "read", "lock", "admin")
 		// Without --state, the check succeeds only if it reaches the running agent.
-		s.dmutex("", append(slices.Clone(s.flags), "--check")...).want(0)
-		s.must(s.agent.Signal(syscall.SIGHUP))
+		s.cluster.dmutex("", append(slices.Clone(s.flags), "--check")...).want(0)
+		s.cluster.must(s.agent.Signal(syscall.SIGHUP))
 		poll.Until(t, patience, "the new certificate", func() bool { return s.as("new", "read", "status").wait() == 0 })
 		s.as("old", "read", "status").want(64)
 		time.Sleep(2 * ttl)
 		holder.holds(began)
 
 		s.install("new", "read", "admin")
-		s.must(s.agent.Signal(syscall.SIGHUP))
+		s.cluster.must(s.agent.Signal(syscall.SIGHUP))
 		holder.want(70)
 		s.as("new", "lock", "lock", "billing/b", "--", "true").want(64)
 	})

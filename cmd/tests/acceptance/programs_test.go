@@ -44,9 +44,9 @@ func realPrograms() []realProgram {
 	}
 }
 
-// deployment is a program on the hosts of a cluster.
-type deployment struct {
-	*cluster
+// recipeTrial runs a program of docs/recipes/PROGRAMS.md on the hosts of a cluster.
+type recipeTrial struct {
+	cluster *cluster
 	realProgram
 
 	dir     string // It has a directory for each host.
@@ -54,71 +54,71 @@ type deployment struct {
 	standby *program // The candidate on the second host, once failOver has started it.
 }
 
-func deploy(t *testing.T, p realProgram) *deployment {
+func deploy(t *testing.T, p realProgram) *recipeTrial {
 	t.Helper()
 	needsHosts(t)
 	if _, err := exec.LookPath(p.needs); err != nil {
 		t.Skip(err)
 	}
 	t.Parallel()
-	d := &deployment{cluster: startHosts(t), realProgram: p, dir: t.TempDir()}
+	d := &recipeTrial{cluster: startHosts(t), realProgram: p, dir: t.TempDir()}
 	d.recipe = regexp.MustCompile(`.*dmutex lock ` + p.name + ` .*(\n .*)*`).FindString(guideBlocks(t, "recipes/PROGRAMS.md", "sh programs"))
 	self, err := os.Executable()
-	d.must(cmp.Or(err, os.Chmod(filepath.Dir(d.dir), 0o755), os.Chmod(d.dir, 0o777))) // Other users need these files.
-	d.must(exec.Command("cp", self, "testdata/programs.sh", d.dir).Run())
-	d.must(os.Rename(filepath.Join(d.dir, filepath.Base(self)), filepath.Join(d.dir, "dmutex")))
+	d.cluster.must(cmp.Or(err, os.Chmod(filepath.Dir(d.dir), 0o755), os.Chmod(d.dir, 0o777))) // Other users need these files.
+	d.cluster.must(exec.Command("cp", self, "testdata/programs.sh", d.dir).Run())
+	d.cluster.must(os.Rename(filepath.Join(d.dir, filepath.Base(self)), filepath.Join(d.dir, "dmutex")))
 	return d
 }
 
-// fresh returns the same deployment for a subtest, in new directories.
-func (d *deployment) fresh(t *testing.T) *deployment {
+// fresh returns the same trial for a subtest, in new directories.
+func (d *recipeTrial) fresh(t *testing.T) *recipeTrial {
 	t.Helper()
 	next := *d
-	next.cluster = &cluster{Fleet: d.Fleet, t: t}
+	next.cluster = &cluster{Fleet: d.cluster.Fleet, t: t, dir: d.cluster.dir}
 	next.dir = filepath.Join(d.dir, filepath.Base(t.Name()))
-	for _, host := range d.Nodes()[:2] {
+	for _, host := range d.cluster.Nodes()[:2] {
 		dir := filepath.Join(next.dir, host)
-		next.must(cmp.Or(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o777)))
+		next.cluster.must(cmp.Or(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o777)))
 		if p := next.step(host, "prepare"); p.wait() != 0 {
 			t.Fatal(p.output())
 		}
 		next.step(host, "serve")
 	}
 	if d.isClient {
-		for _, host := range d.Nodes()[:2] {
+		for _, host := range d.cluster.Nodes()[:2] {
 			next.shell(host, "sh -c 'until pg_isready || ss -ltn | grep :22; do sleep 0.1; done'").want(0)
 		}
 	}
-	next.awaitReady()
+	next.cluster.awaitReady()
 	return &next
 }
 
 // shell executes a command line on a host. Its process group ends with the test.
-func (d *deployment) shell(host, line string) *program {
-	dmutex := fmt.Sprintf("env %s=1 DMUTEX_API=%s ../../dmutex ", fleet.ProgramVariable, d.API(host)) // sudo resets the environment.
+func (d *recipeTrial) shell(host, line string) *program {
+	dmutex := fmt.Sprintf("env %s=1 DMUTEX_API=%s ../../dmutex ", fleet.ProgramVariable, d.cluster.API(host)) // sudo resets the environment.
 	user := cmp.Or(d.user, "root")
-	cmd := d.Exec(host, "setpriv", "--reuid", user, "--regid", user, "--clear-groups", "bash", "-c",
+	cmd := d.cluster.Exec(host, "setpriv", "--reuid", user, "--regid", user, "--clear-groups", "bash", "-c",
 		`PATH=$PWD:/usr/sbin:/usr/bin:$(echo /usr/lib/postgresql/*/bin); exec `+strings.ReplaceAll(line, "dmutex ", dmutex))
 	cmd.Dir = filepath.Join(d.dir, host)
 	cmd.Env = append(cmd.Env, "HOME="+cmd.Dir, "PGHOST=@sockets", "RESTIC_REPOSITORY=../repository", "RESTIC_PASSWORD=test")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	p := d.program(cmd, []string{host, line})
-	d.t.Cleanup(func() {
+	p := d.cluster.program(cmd, []string{host, line})
+	d.cluster.t.Cleanup(func() {
 		_ = syscall.Kill(-p.PID(), syscall.SIGCONT)
 		_ = syscall.Kill(-p.PID(), syscall.SIGTERM)
-		if p.wait(); d.t.Failed() {
-			d.t.Logf("%v wrote: %s", p, p.Stderr())
+		if p.wait(); d.cluster.t.Failed() {
+			d.cluster.t.Logf("%v wrote: %s", p, p.Stderr())
 		}
 	})
 	return p
 }
 
-func (d *deployment) step(host, step string) *program {
+func (d *recipeTrial) step(host, step string) *program {
 	return d.shell(host, "bash ../../programs.sh "+d.name+" "+step)
 }
 
 // writes returns the times at which the program has written on a host.
-func (d *deployment) writes(host string) (times []float64) {
+func (d *recipeTrial) writes(host string) (times []float64) {
 	text, _ := os.ReadFile(filepath.Join(d.dir, host, "writes"))
 	for line := range strings.Lines(string(text)) {
 		var at float64
@@ -129,23 +129,23 @@ func (d *deployment) writes(host string) (times []float64) {
 	return times
 }
 
-func (d *deployment) awaitWrites(host string, n int) {
-	d.t.Helper()
+func (d *recipeTrial) awaitWrites(host string, n int) {
+	d.cluster.t.Helper()
 	n += len(d.writes(host))
-	poll.Until(d.t, patience/4, "writes on "+host, func() bool { return len(d.writes(host)) >= n })
+	poll.Until(d.cluster.t, patience/4, "writes on "+host, func() bool { return len(d.writes(host)) >= n })
 }
 
-func (d *deployment) expectClean(want bool) {
-	d.t.Helper()
+func (d *recipeTrial) expectClean(want bool) {
+	d.cluster.t.Helper()
 	time.Sleep(200 * time.Millisecond) // A client may not have noticed the end yet.
 	clean := d.step("n1", "clean").wait() == 0
-	expect(d.t, clean == want, "the program has finished its work: %t", clean)
+	expect(d.cluster.t, clean == want, "the program has finished its work: %t", clean)
 }
 
 // holderPID returns the process of "dmutex lock".
-func (d *deployment) holderPID(p *program) int {
+func (d *recipeTrial) holderPID(p *program) int {
 	if d.name == "sudo" {
-		return childOf(d.t, p.PID())
+		return childOf(d.cluster.t, p.PID())
 	}
 	return p.PID()
 }
@@ -155,38 +155,38 @@ type programEvent struct {
 	name, flags string
 	planned     bool
 	status      int // The exit status of "dmutex lock", unless it is zero.
-	apply       func(d *deployment, holder int)
+	apply       func(d *recipeTrial, holder int)
 }
 
 func programEvents() []programEvent {
 	return []programEvent{
-		{name: "stop", planned: true, apply: func(d *deployment, holder int) { signal(d.t, syscall.SIGTERM, holder) }},
-		{name: "handoff", planned: true, status: 71, apply: func(d *deployment, _ int) { d.dmutex("n3", "unlock", d.name).want(0) }},
-		{name: "max-hold", flags: " --max-hold 6s", planned: true, status: 124, apply: func(*deployment, int) {}},
-		{name: "crash", status: 137, apply: func(d *deployment, holder int) {
-			signal(d.t, syscall.SIGKILL, childOf(d.t, childOf(d.t, holder)))
+		{name: "stop", planned: true, apply: func(d *recipeTrial, holder int) { signal(d.cluster.t, syscall.SIGTERM, holder) }},
+		{name: "handoff", planned: true, status: 71, apply: func(d *recipeTrial, _ int) { d.cluster.dmutex("n3", "unlock", d.name).want(0) }},
+		{name: "max-hold", flags: " --max-hold 6s", planned: true, status: 124, apply: func(*recipeTrial, int) {}},
+		{name: "crash", status: 137, apply: func(d *recipeTrial, holder int) {
+			signal(d.cluster.t, syscall.SIGKILL, childOf(d.cluster.t, childOf(d.cluster.t, holder)))
 		}},
-		{name: "kill", apply: func(d *deployment, holder int) { signal(d.t, syscall.SIGKILL, holder) }},
-		{name: "pause", apply: func(d *deployment, holder int) { signal(d.t, syscall.SIGSTOP, holder) }},
-		{name: "partition", status: 70, apply: func(d *deployment, _ int) {
-			d.Faults().Isolate("n1")
-			d.t.Cleanup(d.Faults().Heal)
+		{name: "kill", apply: func(d *recipeTrial, holder int) { signal(d.cluster.t, syscall.SIGKILL, holder) }},
+		{name: "pause", apply: func(d *recipeTrial, holder int) { signal(d.cluster.t, syscall.SIGSTOP, holder) }},
+		{name: "partition", status: 70, apply: func(d *recipeTrial, _ int) {
+			d.cluster.Faults().Isolate("n1")
+			d.cluster.t.Cleanup(d.cluster.Faults().Heal)
 		}},
 	}
 }
 
 // reloadOnAllHosts reloads a server as configuration management does, and then stops the leader.
 func reloadOnAllHosts() programEvent {
-	return programEvent{planned: true, apply: func(d *deployment, holder int) {
-		signal(d.t, syscall.SIGHUP, d.standby.PID())
+	return programEvent{planned: true, apply: func(d *recipeTrial, holder int) {
+		signal(d.cluster.t, syscall.SIGHUP, d.standby.PID())
 		d.reload(holder)
-		signal(d.t, syscall.SIGTERM, holder)
+		signal(d.cluster.t, syscall.SIGTERM, holder)
 	}}
 }
 
 // reload reloads the server on the first host, and waits until it works again.
-func (d *deployment) reload(pid int) {
-	signal(d.t, syscall.SIGHUP, pid)
+func (d *recipeTrial) reload(pid int) {
+	signal(d.cluster.t, syscall.SIGHUP, pid)
 	d.step("n1", "reloaded").want(0)
 	d.awaitWrites("n1", 40) // This is more than one task.
 }
@@ -211,18 +211,18 @@ func TestPrograms(t *testing.T) {
 }
 
 // failOver checks that the standby's program writes only after the holder's has ended.
-func (d *deployment) failOver(e programEvent) {
+func (d *recipeTrial) failOver(e programEvent) {
 	holder := d.shell("n1", strings.Replace(d.recipe, " -- ", e.flags+" -- ", 1))
 	d.awaitWrites("n1", 3)
 	d.standby = d.shell("n2", d.recipe)
-	poll.UntilFinal(d.t, patience, "the standby waits", func() bool {
-		lock, _ := d.Client("n3").InspectLock(d.t.Context(), d.name)
+	poll.UntilFinal(d.cluster.t, patience, "the standby waits", func() bool {
+		lock, _ := d.cluster.Client("n3").InspectLock(d.cluster.t.Context(), d.name)
 		return lock.Waiting > 0 || d.writes("n2") != nil
 	})
 	e.apply(d, d.holderPID(holder))
 	d.awaitWrites("n2", 10)
 	gap := d.writes("n2")[0] - slices.Max(d.writes("n1"))
-	expect(d.t, gap > 0, "the holder's last write is %.2f s before the standby's first", gap)
+	expect(d.cluster.t, gap > 0, "the holder's last write is %.2f s before the standby's first", gap)
 	if e.status != 0 {
 		holder.want(e.status)
 	}
@@ -233,14 +233,14 @@ func (d *deployment) failOver(e programEvent) {
 
 // reloadAndStop reloads a server in the middle of its work. It then stops the server with a signal,
 // or with a handoff if that is zero.
-func (d *deployment) reloadAndStop(line string, stop syscall.Signal, wantClean bool) {
+func (d *recipeTrial) reloadAndStop(line string, stop syscall.Signal, wantClean bool) {
 	server := d.shell("n1", line)
 	d.awaitWrites("n1", 3)
 	if stop == 0 {
-		d.dmutex("n1", "unlock", "x", "--wait", "0")
+		d.cluster.dmutex("n1", "unlock", "x", "--wait", "0")
 	} else {
 		d.reload(server.PID())
-		signal(d.t, stop, server.PID())
+		signal(d.cluster.t, stop, server.PID())
 	}
 	server.wait()
 	d.expectClean(wantClean)
@@ -260,11 +260,11 @@ func TestProgramsOutOfReachDoNotMultiply(t *testing.T) {
 
 func TestProgramsThatCannotBeKilledAreNamed(t *testing.T) {
 	d := deploy(t, realProgram{name: "sudo", needs: "sudo"}).fresh(t)
-	d.must(os.WriteFile(filepath.Join(d.dir, "sudoers"), []byte("Defaults !fqdn\nnobody ALL=(ALL) NOPASSWD: ALL\n"), 0o440))
+	d.cluster.must(os.WriteFile(filepath.Join(d.dir, "sudoers"), []byte("Defaults !fqdn\nnobody ALL=(ALL) NOPASSWD: ALL\n"), 0o440))
 	holder := d.shell("n1", `unshare --mount sh -c 'mount --bind ../sudoers /etc/sudoers &&
 		exec setpriv --reuid nobody dmutex lock job -- sudo sh -c "timeout 12 ./job; true"'`)
 	d.awaitWrites("n1", 3)
-	d.Faults().Isolate("n1")
+	d.cluster.Faults().Isolate("n1")
 	holder.want(70)
 	expect(t, regexp.MustCompile(`cannot kill process \d+ \("job"\).*sudo dmutex lock`).MatchString(holder.output()), "the job is named")
 }
@@ -272,7 +272,7 @@ func TestProgramsThatCannotBeKilledAreNamed(t *testing.T) {
 // restic trusts the lock of another host for 30 minutes.
 func TestProgramsWithTheirOwnLock(t *testing.T) {
 	all := deploy(t, realProgram{name: "restic", needs: "restic"})
-	force := func(d *deployment, _ int) { d.dmutex("n3", "unlock", "--force", "--yes", d.name).want(0) }
+	force := func(d *recipeTrial, _ int) { d.cluster.dmutex("n3", "unlock", "--force", "--yes", d.name).want(0) }
 	for _, e := range append(programEvents(), programEvent{name: "force", status: 70, apply: force}) {
 		t.Run(e.name, func(t *testing.T) {
 			d := all.fresh(t)

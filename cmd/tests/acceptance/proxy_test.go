@@ -48,11 +48,13 @@ type reply struct {
 	cause string // The cause of the latest change before the request.
 }
 
-func startProxied(t testing.TB) *proxied {
+// startProxy puts HAProxy before the candidates, and sends requests through it.
+func startProxy(e *election) *proxied {
+	t := e.cluster.t
 	t.Helper()
-	p := &proxied{election: startElection(t, readLeaderUnit(t)), leader: h1, gaps: map[string][]time.Duration{}}
-	p.must(os.WriteFile(p.path("haproxy.cfg"), []byte(guideBlocks(t, "recipes/LEADER.md", "haproxy")), 0o600))
-	p.daemon("HAProxy", p.On(balancer, "-db", "-f", p.path("haproxy.cfg")))
+	p := &proxied{election: e, leader: h1, gaps: map[string][]time.Duration{}}
+	p.cluster.must(os.WriteFile(p.cluster.path("haproxy.cfg"), []byte(guideBlocks(t, "recipes/LEADER.md", "haproxy")), 0o600))
+	p.cluster.daemon("HAProxy", p.cluster.On(balancer, "-db", "-f", p.cluster.path("haproxy.cfg")))
 	// No request waits for an earlier one, so a request that hangs does not lengthen a gap.
 	var requests sync.WaitGroup
 	stop := make(chan struct{})
@@ -79,7 +81,7 @@ func (p *proxied) request() {
 	cause := p.cause
 	p.mu.Unlock()
 	var host []byte
-	if response, err := p.HTTP(balancer).Get("http://127.0.0.1/"); err == nil {
+	if response, err := p.cluster.HTTP(balancer).Get("http://127.0.0.1/"); err == nil {
 		if response.StatusCode == http.StatusOK {
 			host, _ = io.ReadAll(response.Body)
 		}
@@ -100,10 +102,10 @@ func (p *proxied) repliesFrom(first int) []reply {
 // awaitServed waits until HAProxy sends all requests to the leader. It returns the index of a reply
 // from that leader.
 func (p *proxied) awaitServed() (last int) {
-	p.t.Helper()
+	p.cluster.t.Helper()
 	const streak = 10 // HAProxy would rotate among several servers.
 	first := len(p.repliesFrom(0))
-	poll.UntilFinal(p.t, patience, "HAProxy to use only "+p.leader, func() bool {
+	poll.UntilFinal(p.cluster.t, patience, "HAProxy to use only "+p.leader, func() bool {
 		replies := p.repliesFrom(first)
 		last = first + len(replies) - 1
 		elsewhere := func(r reply) bool { return r.host != p.leader }
@@ -132,14 +134,14 @@ type change struct {
 
 // play changes the leader, and checks that HAProxy follows.
 func (p *proxied) play(c change) {
-	p.t.Helper()
+	p.cluster.t.Helper()
 	previous := p.candidates[p.leader]
 	exits, first, mark := len(previous.exits()), p.awaitServed(), p.mark()
 	p.mu.Lock()
 	p.cause = c.cause
 	p.mu.Unlock()
 	c.do()
-	poll.Until(p.t, patience, "the next leader", func() bool { return len(p.said("in", mark)) >= len(c.starts) })
+	poll.Until(p.cluster.t, patience, "the next leader", func() bool { return len(p.said("in", mark)) >= len(c.starts) })
 	p.expectStarts(mark, c.starts...)
 	p.leader, p.term = c.starts[len(c.starts)-1], mark
 	p.awaitServed()
@@ -151,13 +153,13 @@ func (p *proxied) play(c change) {
 	gap := longestGap(p.repliesFrom(first))
 	limit := c.limit + proxyInterval + overhead
 	p.gaps[c.cause] = append(p.gaps[c.cause], gap)
-	expect(stall.Timing(p.t), gap <= limit, "%s: %s serves after a gap of %.2f s, bound %.2f s",
+	expect(stall.Timing(p.cluster.t), gap <= limit, "%s: %s serves after a gap of %.2f s, bound %.2f s",
 		c.cause, p.leader, gap.Seconds(), limit.Seconds())
 }
 
 // awaitChecked waits until the leader has passed a health check, which ends its start period.
 func (p *proxied) awaitChecked() {
-	poll.Until(p.t, patience, "a health check", func() bool { return len(by(p.said("checked", p.term), p.leader)) > 0 })
+	poll.Until(p.cluster.t, patience, "a health check", func() bool { return len(by(p.said("checked", p.term), p.leader)) > 0 })
 }
 
 // hang breaks the leader's service, and expects the first standby to take over.
@@ -176,8 +178,8 @@ func (p *proxied) handOff(cause, next string, args ...string) {
 	p.play(change{cause: cause, status: 71, starts: []string{next}, do: func() {
 		on := p.hosts[p.random.IntN(len(p.hosts))]
 		p.unlock(on, args...).want(0)
-		lock, err := p.Client(on).InspectLock(p.t.Context(), "billing")
-		p.must(err)
+		lock, err := p.cluster.Client(on).InspectLock(p.cluster.t.Context(), "billing")
+		p.cluster.must(err)
 		if len(lock.Holders) != 1 || lock.Holders[0].Host != next {
 			p.reporter().Errorf("FAIL after dmutex unlock on %s, the holders are %+v, want %s", on, lock.Holders, next)
 		}
@@ -212,13 +214,13 @@ func (p *proxied) maintain() {
 	mark := p.mark()
 	p.candidates[host].stop(syscall.SIGTERM)
 	<-p.candidates[host].done
-	p.must(p.Drain(p.t.Context(), host))
-	p.launch(host)
+	p.cluster.must(p.cluster.Drain(p.cluster.t.Context(), host))
+	p.cluster.launch(host)
 	p.startCandidate(host)
-	p.awaitReady(host)
+	p.cluster.awaitReady(host)
 	standbys := p.awaitStandbys(2)
 	p.expectStarts(mark)
-	expect(p.t, standbys[1] == host, "after its maintenance, %s is the last standby: %v", host, standbys)
+	expect(p.cluster.t, standbys[1] == host, "after its maintenance, %s is the last standby: %v", host, standbys)
 	p.handOff("handoff after maintenance", host, "--to", host)
 }
 
@@ -245,7 +247,7 @@ func (p *proxied) printGaps() {
 	}
 	for _, cause := range slices.Sorted(maps.Keys(p.gaps)) {
 		gaps := p.gaps[cause]
-		p.t.Logf("     %d x %s: gaps of %.2f to %.2f s, %d failed requests in total",
+		p.cluster.t.Logf("     %d x %s: gaps of %.2f to %.2f s, %d failed requests in total",
 			len(gaps), cause, slices.Min(gaps).Seconds(), slices.Max(gaps).Seconds(), failed[cause])
 	}
 }
@@ -257,7 +259,8 @@ func TestLeaderBehindProxy(t *testing.T) {
 	seed := cmp.Or(*firstSeed, testseed.New(t))
 	check(t, func(t testing.TB) {
 		t.Logf("     replay: .ci/acceptance -run '^TestLeaderBehindProxy$' -leader-changes %d -seed %d", *leaderChanges, seed)
-		p := startProxied(t)
+		unit := readLeaderUnit(t)
+		p := startProxy(startElection(startLeaderHosts(t, unit), unit))
 		p.random = rand.New(rand.NewPCG(seed, 0))
 		first := p.awaitServed()
 		var changes []func()

@@ -128,7 +128,7 @@ func TestPythonCounter(t *testing.T) {
 	t.Parallel()
 	seed := cmp.Or(*firstSeed, testseed.New(t))
 	t.Logf("     replay: .ci/acceptance -run PythonCounter -count-for %v -seed %d", *countFor, seed)
-	c := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, Seed: seed})
+	c := startCluster(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays, Seed: seed})
 	api := strings.Join([]string{c.API("n1"), c.API("n2"), c.API("n3")}, ",")
 	running, stop := context.WithTimeout(t.Context(), *countFor)
 	defer stop()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,28 +16,21 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 )
 
-// remoteCluster has three members whose APIs are open. Callers run on the host of n3, and use the
+// startRemote starts three members whose APIs are open. Callers run on the host of n3, and use the
 // name "agents", which stands for n1 and n2.
-type remoteCluster struct {
-	*cluster
-
-	hostsFile string
-}
-
-func startRemote(t testing.TB) *remoteCluster {
+func startRemote(t testing.TB) *cluster {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "hosts")
-	c := &remoteCluster{hostsFile: file, cluster: newCluster(t, fleet.Config{
-		Members: fleet.Names(3), Network: fleet.Hosts, HostsFile: file, APIToken: keygen.NewSecret(),
+	c := newCluster(t, fleet.Config{
+		Members: fleet.Names(3), Network: fleet.Hosts, HostsFile: newHostsFile(t), APIToken: keygen.NewSecret(),
 		Flags: func(string) []string { return []string{"--insecure", "--api", "0.0.0.0:7980"} },
-	})}
+	})
 	c.resolveTo("n1", "n2")
 	c.startAll()
 	return c
 }
 
 // resolveTo changes the addresses of the name "agents".
-func (c *remoteCluster) resolveTo(members ...string) {
+func (c *cluster) resolveTo(members ...string) {
 	var text strings.Builder
 	for _, member := range members {
 		fmt.Fprintln(&text, ipOf(c.address(member)), "agents")
@@ -46,7 +38,8 @@ func (c *remoteCluster) resolveTo(members ...string) {
 	c.must(os.WriteFile(c.hostsFile, []byte(text.String()), 0o600))
 }
 
-func (c *remoteCluster) call(command string, args ...string) *program {
+// callRemote starts a dmutex command on the host of n3 that uses the name "agents".
+func (c *cluster) callRemote(command string, args ...string) *program {
 	c.t.Helper()
 	return c.dmutex("n3", append([]string{command, "--api", "agents:7980"}, args...)...)
 }
@@ -83,18 +76,18 @@ func expectHandoff(t testing.TB, j journal) (began time.Time) {
 // all later calls must turn to the other agent.
 func TestRemoteCallersSurviveTheirAgent(t *testing.T) {
 	needsHosts(t)
-	for name, fail := range map[string]func(c *remoteCluster){
-		"killed":      func(c *remoteCluster) { c.kill("n1") },
-		"stopped":     func(c *remoteCluster) { c.must(c.Stop("n1")) },
-		"partitioned": func(c *remoteCluster) { c.Faults().Isolate("n1") },
+	for name, fail := range map[string]func(c *cluster){
+		"killed":      func(c *cluster) { c.kill("n1") },
+		"stopped":     func(c *cluster) { c.must(c.Stop("n1")) },
+		"partitioned": func(c *cluster) { c.Faults().Isolate("n1") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				c, j := startRemote(t), newJournal(t)
 				resume := c.pauseAgent("n2")
-				holder := c.call("lock", "job", "--", "sh", "-c", stubborn(j))
+				holder := c.callRemote("lock", "job", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
-				waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
+				waiter := c.callRemote("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 				c.awaitCallers("n1", 1, 1)
 				resume()
 				failed := time.Now()
@@ -104,7 +97,7 @@ func TestRemoteCallersSurviveTheirAgent(t *testing.T) {
 				within(t, "from the failure to the waiter's command", expectHandoff(t, j).Sub(failed), bound)
 				for _, args := range [][]string{{"lock", "other", "--try", "--", "true"}, {"value", "v", "--set", "1"}, {"status"}} {
 					began := time.Now()
-					c.call(args[0], args[1:]...).want(0)
+					c.callRemote(args[0], args[1:]...).want(0)
 					within(t, "a new dmutex "+args[0], time.Since(began), time.Second)
 				}
 			})
@@ -115,7 +108,7 @@ func TestRemoteCallersSurviveTheirAgent(t *testing.T) {
 // The caller reaches both agents, but the first agent reaches no other member.
 func TestRemoteWaiterLeavesAnAgentWithoutAQuorum(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c, j := start(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays}), newJournal(t)
+		c, j := startCluster(t, fleet.Config{Members: fleet.Names(3), Network: fleet.Relays}), newJournal(t)
 		both := []string{"--api", c.API("n1") + "," + c.API("n2")}
 		resume := c.pauseAgent("n2")
 		holder := c.lock("", "job", append(both, "--", "sh", "-c", stubborn(j))...)
@@ -138,14 +131,14 @@ func TestRemoteLeaseStaysWhenTheNameMoves(t *testing.T) {
 		const hostsCache = 5 * time.Second // Go's resolver keeps /etc/hosts for this long.
 		c, j := startRemote(t), newJournal(t)
 		c.resolveTo("n1")
-		holder := c.call("lock", "job", "--", "sh", "-c", stubborn(j))
+		holder := c.callRemote("lock", "job", "--", "sh", "-c", stubborn(j))
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 		moved := time.Now()
 		c.resolveTo("n2")
 		time.Sleep(hostsCache)
 		c.must(c.Shutdown(t.Context(), "n1"))
 		c.launch("n1")
-		waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
+		waiter := c.callRemote("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 		c.awaitCallers("n2", 0, 1)
 		time.Sleep(2 * ttl)
 		holder.holds(moved)
@@ -167,7 +160,7 @@ func TestRemoteGuardActsAlone(t *testing.T) {
 				c.resolveTo("n1")
 				holder := c.job("n3", "lock", "job", "--api", "agents:7980", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
-				waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
+				waiter := c.callRemote("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 				c.awaitCallers("n1", 1, 1)
 				sent := time.Now()
 				c.must(holder.Signal(sig))
@@ -191,7 +184,7 @@ func TestRemoteCallerInAnotherPIDNamespace(t *testing.T) {
 		t.Skipf("cannot create a PID namespace: %v %s", err, text)
 	}
 	check(t, func(t testing.TB) {
-		c, j := startMembers(t, 3), newJournal(t)
+		c, j := startCluster(t, fleet.Config{Members: fleet.Names(3)}), newJournal(t)
 		cmd := c.On("n1", "lock", "job", "--", "sh", "-c", stubborn(j))
 		inside := exec.Command("unshare", append([]string{"--pid", "--kill-child", "--mount-proc", "sh", "-c", `"$@"; true`, "sh"}, cmd.Args...)...)
 		inside.Env = cmd.Env

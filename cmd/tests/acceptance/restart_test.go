@@ -58,11 +58,11 @@ func (q *queue) end(t testing.TB) (statuses []int, entries []entry) {
 
 // expectServed checks that the running jobs outlive their current deadlines, and that the waiters
 // are then served in order.
-func (s *site) expectServed(queues ...*queue) {
-	s.t.Helper()
-	time.Sleep(s.ttl)
+func (c *cluster) expectServed(queues ...*queue) {
+	c.t.Helper()
+	time.Sleep(c.options.ttl)
 	for _, q := range queues {
-		statuses, entries := q.end(s.t)
+		statuses, entries := q.end(c.t)
 		var turns []string
 		for _, e := range entries {
 			if e.word == "out" {
@@ -76,46 +76,46 @@ func (s *site) expectServed(queues ...*queue) {
 			}
 		}
 		job := by(entries, "0")
-		expect(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
-		expect(stall.Timing(s.t), output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
+		expect(c.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
+		expect(stall.Timing(c.t), output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
 			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, output)
 	}
 }
 
 // self returns a member's status as reported by that member.
-func (s *site) self(host string) status.Member {
-	s.t.Helper()
-	answer, err := s.Client(host).Inspect(s.t.Context(), client.Query{})
-	s.must(err)
+func (c *cluster) self(host string) status.Member {
+	c.t.Helper()
+	answer, err := c.Client(host).Inspect(c.t.Context(), client.Query{})
+	c.must(err)
 	return answer.Members[slices.IndexFunc(answer.Members, func(m status.Member) bool { return m.Self })]
 }
 
-func (s *site) expectClean(names ...string) {
-	s.t.Helper()
+func (c *cluster) expectClean(names ...string) {
+	c.t.Helper()
 	for _, name := range names {
-		m := s.self(name)
-		expect(stall.Timing(s.t), m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
+		m := c.self(name)
+		expect(stall.Timing(c.t), m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
 	}
 }
 
 // roll restarts agents, each as soon as the one before is ready.
-func (s *site) roll(names ...string) {
-	s.t.Helper()
+func (c *cluster) roll(names ...string) {
+	c.t.Helper()
 	for _, name := range names {
 		asked := time.Now()
-		s.stop(name)
+		c.stop(name)
 		began := time.Now()
-		s.launch(name)
-		s.jobs.running.Go(func() { // The next restart must not wait for this lock.
-			if lease, err := s.Acquire(s.jobs.over, name, "first of "+name); err != nil {
-				stall.Timing(s.t).Errorf("FAIL first lock of %s: %v", name, err)
+		c.launch(name)
+		c.jobs.running.Go(func() { // The next restart must not wait for this lock.
+			if lease, err := c.Acquire(c.jobs.over, name, "first of "+name); err != nil {
+				stall.Timing(c.t).Errorf("FAIL first lock of %s: %v", name, err)
 			} else {
 				what := fmt.Sprintf("%s stopped in %.3f s; first lock after its start", name, began.Sub(asked).Seconds())
-				within(s.t, what, time.Since(began), time.Second/2)
+				within(c.t, what, time.Since(began), time.Second/2)
 				lease.Release()
 			}
 		})
-		s.serve(name)
+		c.serve(name)
 	}
 }
 
@@ -123,21 +123,21 @@ func (s *site) roll(names ...string) {
 func TestRestart(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, once := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
+		c, once := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl}), newJournal(t)
 		runOnce := func(agent string) {
-			s.lock(agent, "nightly", append([]string{"--once", "ever"}, once.worker(agent, 0)...)...).want(0)
+			c.lock(agent, "nightly", append([]string{"--once", "ever"}, once.worker(agent, 0)...)...).want(0)
 		}
 		runOnce("h1")
 		if t.Failed() { // The job is not recorded, so it may run again.
 			return
 		}
-		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
-		s.restart(hosts(3), "h1")
-		s.expectClean("h1")
+		here, there := c.lineUp("here", "h1", "h2"), c.lineUp("there", "h2", "h1", "h3")
+		c.restart(hosts(3), "h1")
+		c.expectClean("h1")
 		if !t.Failed() {
-			s.awaitMembers("h2", "h1: a clean restart")
+			c.awaitMembers("h2", "h1: a clean restart")
 		}
-		s.expectServed(here, there)
+		c.expectServed(here, there)
 		runOnce("h2")
 		expect(t, !once.has("h2", 0), "the job with --once ran once")
 	})
@@ -146,18 +146,18 @@ func TestRestart(t *testing.T) {
 // Jobs survive two consecutive restarts, and a restart that takes most of the lease TTL.
 func TestRestartSlowly(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: ttl}, hosts(3))
-		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
-		s.restart(hosts(3), "h1")
-		s.restart(hosts(3), "h1")
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl})
+		here, there := c.lineUp("here", "h1", "h2"), c.lineUp("there", "h2", "h1", "h3")
+		c.restart(hosts(3), "h1")
+		c.restart(hosts(3), "h1")
 		time.Sleep(ttl/3 + rand.N(ttl/4)) // The time since the last renewal matters too.
 		began := time.Now()
-		s.stop("h1")
+		c.stop("h1")
 		expect(stall.Timing(t), time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
 		time.Sleep(*awayFor - time.Since(began))
-		s.launch("h1")
-		s.expectClean("h1")
-		s.expectServed(here, there)
+		c.launch("h1")
+		c.expectClean("h1")
+		c.expectServed(here, there)
 	})
 }
 
@@ -165,13 +165,13 @@ func TestRestartSlowly(t *testing.T) {
 func TestRestartUnderOnce(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, j := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
+		c, j := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl}), newJournal(t)
 		var locks []*program
 		for _, agent := range hosts(3) {
-			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "ever"}, j.worker(agent, 250)...)...))
+			locks = append(locks, c.lock(agent, "nightly", append([]string{"--once", "ever"}, j.worker(agent, 250)...)...))
 			poll.Until(t, patience, "the job", func() bool { return j.has("h1", 10) })
 		}
-		s.roll(hosts(3)...)
+		c.roll(hosts(3)...)
 		for _, lock := range locks {
 			lock.want(0)
 		}
@@ -182,11 +182,11 @@ func TestRestartUnderOnce(t *testing.T) {
 }
 
 // lineUpFive gives each of five agents a job and three waiters. Those of h1 wait for its own job.
-func (s *site) lineUpFive() []*queue {
-	s.t.Helper()
-	queues, others := []*queue{s.lineUp("job of h1", "h1", "h1", "h1", "h1")}, hosts(5)[1:]
+func (c *cluster) lineUpFive() []*queue {
+	c.t.Helper()
+	queues, others := []*queue{c.lineUp("job of h1", "h1", "h1", "h1", "h1")}, hosts(5)[1:]
 	for i, name := range others {
-		queues = append(queues, s.lineUp("job of "+name, slices.Concat(others[i:], others[:i])...))
+		queues = append(queues, c.lineUp("job of "+name, slices.Concat(others[i:], others[:i])...))
 	}
 	return queues
 }
@@ -195,33 +195,33 @@ func (s *site) lineUpFive() []*queue {
 func TestRestartAll(t *testing.T) {
 	alone(t, func(t testing.TB) {
 		list := hosts(5)
-		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip}, list)
-		queues := s.lineUpFive()
+		c := startConfiguredHosts(t, hostOptions{members: list, ttl: ttl, roundTrip: *roundTrip})
+		queues := c.lineUpFive()
 		began := time.Now()
 		errs := make([]error, len(list))
 		var all sync.WaitGroup
 		for i, name := range list {
-			all.Go(func() { errs[i] = errors.Join(s.Shutdown(t.Context(), name), s.Start(t.Context(), name)) })
+			all.Go(func() { errs[i] = errors.Join(c.Shutdown(t.Context(), name), c.Start(t.Context(), name)) })
 		}
 		all.Wait()
-		s.must(errors.Join(errs...))
-		s.awaitReadyz(list...)
+		c.must(errors.Join(errs...))
+		c.awaitReadyz(list...)
 		t.Logf("     all ready %.3f s after SIGTERM", time.Since(began).Seconds())
-		s.expectClean(list...)
-		s.expectServed(queues...)
+		c.expectClean(list...)
+		c.expectServed(queues...)
 	})
 }
 
 // Three members become five and three again by restarts, under jobs.
 func TestRestartWithNewPeers(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startBusy(t, hosts(3))
-		first, last := s.lineUp("first", "h1", "h2", "h3"), s.lineUp("last", "h3", "h2", "h1")
-		s.change(hosts(3), hosts(5), (*site).restart)
-		s.expectClean(hosts(3)...)
-		s.change(hosts(5), hosts(3), (*site).restart)
-		s.expectServed(first, last)
-		s.jobs.expectUndisturbed()
+		c := startBusy(t, hosts(3))
+		first, last := c.lineUp("first", "h1", "h2", "h3"), c.lineUp("last", "h3", "h2", "h1")
+		c.change(hosts(3), hosts(5), (*cluster).restart)
+		c.expectClean(hosts(3)...)
+		c.change(hosts(5), hosts(3), (*cluster).restart)
+		c.expectServed(first, last)
+		c.jobs.expectUndisturbed()
 	})
 }
 

@@ -43,9 +43,9 @@ const (
 	samplesPerLine = 15
 )
 
-// soak is a cluster under a steady load of all kinds.
+// soak is a steady load of all kinds on a cluster.
 type soak struct {
-	*cluster
+	cluster *cluster
 
 	leases, names atomic.Int64
 	tokens        atomic.Int64 // The fresh names that have received a fencing token.
@@ -62,16 +62,16 @@ func TestSoak(t *testing.T) {
 		t.Skip(`this test needs -soak-for; ".ci/long soak" runs it at full length`)
 	}
 	program, limit := buildWith(t), chartMemoryLimit(t)
-	s := &soak{cluster: start(t, fleet.Config{
+	s := &soak{cluster: startCluster(t, fleet.Config{
 		Members: fleet.Names(3), ProgramOn: func(string) []string { return []string{program} },
-		Flags: func(string) []string { return []string{"--ttl", soakTTL.String()} },
+		TTL: soakTTL,
 	})}
-	for _, name := range s.Nodes() {
+	for _, name := range s.cluster.Nodes() {
 		limitMemory(t, s.pid(name), limit)
 	}
-	leader := s.lock("n1", "leader", "--", "sleep", "infinity")
+	leader := s.cluster.lock("n1", "leader", "--", "sleep", "infinity")
 	leaseID := s.awaitLease("leader")
-	standby := s.lock("n2", "leader", "--", "true")
+	standby := s.cluster.lock("n2", "leader", "--", "true")
 
 	began := time.Now()
 	stop := s.startWork()
@@ -81,27 +81,27 @@ func TestSoak(t *testing.T) {
 	expect(t, s.late.Load() < s.leases.Load()/100, "%d leases in %.0f s, and %d late answers", s.leases.Load(), time.Since(began).Seconds(), s.late.Load())
 	leader.holds(began)
 	expect(t, s.awaitLease("leader") == leaseID, "the leader still has its first lease")
-	s.must(leader.Kill())
+	s.cluster.must(leader.Kill())
 	standby.want(0)
 	expect(t, s.tokens.Load() >= soakTokens, "%d fresh names have received a token, of %d that are needed", s.tokens.Load(), soakTokens)
-	for _, name := range s.Nodes() {
+	for _, name := range s.cluster.Nodes() {
 		third := len(memory[name]) / 3
 		second, last := mean(memory[name][third:2*third]), mean(memory[name][2*third:])
 		expect(t, math.Abs(last-second) <= second*soakTolerance, "%s has used %.1f MiB in the second third, and %.1f MiB in the last", name, second, last)
-		expect(t, s.peakMemory(name) <= limit, "%s has used at most %d of %d MiB", name, s.peakMemory(name), limit)
+		expect(t, s.cluster.peakMemory(name) <= limit, "%s has used at most %d of %d MiB", name, s.cluster.peakMemory(name), limit)
 	}
 }
 
 func (s *soak) pid(name string) int {
-	agent, err := s.Agent(name)
-	s.must(err)
+	agent, err := s.cluster.Agent(name)
+	s.cluster.must(err)
 	return agent.PID()
 }
 
 // awaitLease returns the ID of the lease that holds a lock.
 func (s *soak) awaitLease(lock string) (id string) {
-	poll.Until(s.t, patience, "a holder of "+lock, func() bool {
-		id = s.leaseOf(s.t.Context(), lock)
+	poll.Until(s.cluster.t, patience, "a holder of "+lock, func() bool {
+		id = s.leaseOf(s.cluster.t.Context(), lock)
 		return id != ""
 	})
 	return id
@@ -109,7 +109,7 @@ func (s *soak) awaitLease(lock string) (id string) {
 
 // leaseOf returns the ID of the lease that holds a lock, or "".
 func (s *soak) leaseOf(ctx context.Context, lock string) string {
-	if l, _ := s.Client("n1").InspectLock(ctx, lock); len(l.Holders) > 0 && l.Holders[0].Confirmed && l.Holders[0].Holds {
+	if l, _ := s.cluster.Client("n1").InspectLock(ctx, lock); len(l.Holders) > 0 && l.Holders[0].Confirmed && l.Holders[0].Holds {
 		return l.Holders[0].LeaseID
 	}
 	return ""
@@ -120,11 +120,11 @@ func (s *soak) leaseOf(ctx context.Context, lock string) string {
 func (s *soak) sample() map[string][]float64 {
 	memory := make(map[string][]float64)
 	began := time.Now()
-	s.t.Log("      time   leases   tokens | for each agent: MiB of memory, descriptors, MiB on disk | latency: median, 99 %")
+	s.cluster.t.Log("      time   leases   tokens | for each agent: MiB of memory, descriptors, MiB on disk | latency: median, 99 %")
 	for i := 1; time.Since(began) < *soakFor && (s.leases.Load() < *soakLeases || s.tokens.Load() < soakTokens); i++ {
 		time.Sleep(time.Second)
 		line := fmt.Sprintf("%8.0f s %8d %8d", time.Since(began).Seconds(), s.leases.Load(), s.tokens.Load())
-		for _, name := range s.Nodes() {
+		for _, name := range s.cluster.Nodes() {
 			resident, descriptors, disk := s.usage(name)
 			if s.tokens.Load() >= soakMarks {
 				memory[name] = append(memory[name], resident)
@@ -132,10 +132,10 @@ func (s *soak) sample() map[string][]float64 {
 			line += fmt.Sprintf(" | %6.1f %4d %5.1f", resident, descriptors, disk)
 		}
 		if i%samplesPerLine == 0 {
-			s.t.Log(line, "|", s.takeLatency())
+			s.cluster.t.Log(line, "|", s.takeLatency())
 		}
-		if s.t.Failed() {
-			s.t.FailNow()
+		if s.cluster.t.Failed() {
+			s.cluster.t.FailNow()
 		}
 	}
 	return memory
@@ -145,10 +145,10 @@ func (s *soak) sample() map[string][]float64 {
 func (s *soak) usage(name string) (resident float64, descriptors int, disk float64) {
 	proc := fmt.Sprint("/proc/", s.pid(name))
 	text, err := os.ReadFile(proc + "/statm")
-	s.must(err)
+	s.cluster.must(err)
 	pages, _ := strconv.Atoi(strings.Fields(string(text))[1])
 	open, _ := os.ReadDir(proc + "/fd")
-	files, _ := os.ReadDir(s.StateDir(name))
+	files, _ := os.ReadDir(s.cluster.StateDir(name))
 	for _, file := range files {
 		if info, err := file.Info(); err == nil { // A temporary file may be gone.
 			disk += float64(info.Size()) / (1 << 20)
@@ -193,10 +193,10 @@ func (s *soak) startWork() (stop func()) {
 	var stopped atomic.Bool
 	var workers sync.WaitGroup
 	for what, kind := range kinds {
-		for _, agent := range s.Nodes() {
+		for _, agent := range s.cluster.Nodes() {
 			workers.Go(func() {
-				for ; !stopped.Load() && !s.t.Failed(); time.Sleep(kind.pause) {
-					ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+				for ; !stopped.Load() && !s.cluster.t.Failed(); time.Sleep(kind.pause) {
+					ctx, cancel := context.WithTimeout(s.cluster.t.Context(), patience)
 					s.check(what+" at "+agent, kind.run(ctx, agent))
 					cancel()
 				}
@@ -216,7 +216,7 @@ func (s *soak) check(what string, err error) {
 	case ok && unreachable.Timeout == time.Second:
 		s.late.Add(1)
 	case err != nil:
-		s.t.Errorf("FAIL %s: %v", what, err)
+		s.cluster.t.Errorf("FAIL %s: %v", what, err)
 	}
 }
 
@@ -232,7 +232,7 @@ func (s *soak) count(context.Context) error {
 
 func (s *soak) lockFree(ctx context.Context, agent string) error {
 	began := time.Now()
-	m := lab.Connect(s.Client(agent)).Mutex(s.freshName(), dmutex.WithToken())
+	m := lab.Connect(s.cluster.Client(agent)).Mutex(s.freshName(), dmutex.WithToken())
 	return m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 		if _, err := lease.Token(ctx); err != nil {
 			return err
@@ -250,7 +250,7 @@ func (s *soak) lockFree(ctx context.Context, agent string) error {
 func (s *soak) lead(ctx context.Context, agent string) error {
 	ctx, cancel := context.WithTimeout(ctx, soakTTL)
 	defer cancel()
-	return lab.Connect(s.Client(agent)).Mutex("leader/"+agent).Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+	return lab.Connect(s.cluster.Client(agent)).Mutex("leader/"+agent).Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 		token, err := lease.Token(ctx)
 		for i := 0; i < 3 && err == nil; i++ {
 			time.Sleep(time.Second)
@@ -265,7 +265,7 @@ func (s *soak) writeToken(ctx context.Context, lease *dmutex.Lease, token uint64
 	return lease.Update(ctx, func(old dmutex.Value) dmutex.Value {
 		var previous uint64
 		if _, _ = fmt.Sscan(string(old.Data), &previous); previous > token {
-			s.t.Errorf("FAIL the token of %s has fallen from %d to %d", lease.Name(), previous, token)
+			s.cluster.t.Errorf("FAIL the token of %s has fallen from %d to %d", lease.Name(), previous, token)
 		}
 		return dmutex.Value{Data: fmt.Appendln(nil, token, time.Now())}
 	})
@@ -279,7 +279,7 @@ func (s *soak) contend(ctx context.Context, agent string) error {
 	if rand.IntN(10) == 0 {
 		defer time.AfterFunc(time.Millisecond, cancel).Stop()
 	}
-	lease, err := s.Client(agent).Lock(wait, oneOf("contended/", 4), ways[rand.IntN(len(ways))])
+	lease, err := s.cluster.Client(agent).Lock(wait, oneOf("contended/", 4), ways[rand.IntN(len(ways))])
 	switch {
 	case errors.Is(err, context.Canceled):
 		return nil
@@ -290,7 +290,7 @@ func (s *soak) contend(ctx context.Context, agent string) error {
 }
 
 func (s *soak) lockSeveral(ctx context.Context, agent string) error {
-	leases, err := s.Client(agent).LockAll(ctx, map[string]client.Options{oneOf("from/", soakNames): {}, s.freshName(): {PrefetchToken: true}})
+	leases, err := s.cluster.Client(agent).LockAll(ctx, map[string]client.Options{oneOf("from/", soakNames): {}, s.freshName(): {PrefetchToken: true}})
 	s.leases.Add(int64(len(leases)))
 	return errors.Join(err, leases.Unlock(ctx))
 }
@@ -300,21 +300,21 @@ func (s *soak) writeValue(ctx context.Context, agent string) error {
 	data := make([]byte, dmutex.MaxValueBytes)
 	writes := []client.Write{{Data: data}, {Data: data, TTL: time.Second}, {}}
 	name := oneOf("value/", soakNames)
-	_, err := s.Client(agent).SetValue(ctx, name, writes[rand.IntN(len(writes))], 0)
-	_, peekErr := s.Client(agent).PeekValue(ctx, name)
+	_, err := s.cluster.Client(agent).SetValue(ctx, name, writes[rand.IntN(len(writes))], 0)
+	_, peekErr := s.cluster.Client(agent).PeekValue(ctx, name)
 	return errors.Join(err, peekErr, s.count(ctx))
 }
 
 // deleteValue writes a value under a fresh name and deletes it, so that the store turns over.
 func (s *soak) deleteValue(ctx context.Context, agent string) error {
 	name := s.freshName()
-	_, err := s.Client(agent).SetValue(ctx, name, client.Write{Data: []byte(name)}, 0)
-	_, deleteErr := s.Client(agent).SetValue(ctx, name, client.Write{}, 0)
+	_, err := s.cluster.Client(agent).SetValue(ctx, name, client.Write{Data: []byte(name)}, 0)
+	_, deleteErr := s.cluster.Client(agent).SetValue(ctx, name, client.Write{}, 0)
 	return errors.Join(err, deleteErr, s.count(ctx))
 }
 
 func (s *soak) runJob(ctx context.Context, agent string) error {
-	m := lab.Connect(s.Client(agent)).Mutex(oneOf("job/", soakNames/10))
+	m := lab.Connect(s.cluster.Client(agent)).Mutex(oneOf("job/", soakNames/10))
 	_, err := m.DoOnce(ctx, dmutex.Schedule{Period: "1s"}, func(context.Context, *dmutex.Lease) error { return nil })
 	return errors.Join(err, s.count(ctx))
 }
@@ -323,13 +323,13 @@ func (s *soak) runJob(ctx context.Context, agent string) error {
 func (s *soak) watch(ctx context.Context, agent string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	for _, err := range s.Client(agent).Watch(ctx, s.freshName()) {
+	for _, err := range s.cluster.Client(agent).Watch(ctx, s.freshName()) {
 		if err != nil {
 			return err
 		}
 		break
 	}
-	for _, err := range s.Client(agent).Watch(ctx, oneOf("contended/", 4)) {
+	for _, err := range s.cluster.Client(agent).Watch(ctx, oneOf("contended/", 4)) {
 		if err != nil {
 			return err
 		}
@@ -339,9 +339,9 @@ func (s *soak) watch(ctx context.Context, agent string) error {
 
 // handOff moves a long lease to a waiter at another agent, and then forces that waiter's lease.
 func (s *soak) handOff(ctx context.Context, agent string) error {
-	name, own := s.freshName(), s.Client(agent)
-	other := s.Nodes()[(slices.Index(s.Nodes(), agent)+1)%len(s.Nodes())]
-	waiter := client.New(client.Config{Addr: s.API(other), Host: "successor"})
+	name, own := s.freshName(), s.cluster.Client(agent)
+	other := s.cluster.Nodes()[(slices.Index(s.cluster.Nodes(), agent)+1)%len(s.cluster.Nodes())]
+	waiter := client.New(client.Config{Addr: s.cluster.API(other), Host: "successor"})
 	defer waiter.Close()
 	lease, err := own.Lock(ctx, name, client.Options{})
 	if err != nil {
@@ -379,11 +379,11 @@ func (s *soak) scrape(ctx context.Context, agent string) error {
 
 // request makes a request over a new connection.
 func (s *soak) request(ctx context.Context, agent, method, path, body string) error {
-	request, err := http.NewRequestWithContext(ctx, method, "http://"+s.API(agent)+path, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, "http://"+s.cluster.API(agent)+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
-	response, err := s.HTTP(agent).Transport.RoundTrip(request)
+	response, err := s.cluster.HTTP(agent).Transport.RoundTrip(request)
 	if err != nil {
 		return err
 	}
@@ -398,7 +398,7 @@ func (s *soak) request(ctx context.Context, agent, method, path, body string) er
 // killCommand kills a "dmutex lock" whose command is running, and waits until its lock is free.
 func (s *soak) killCommand(ctx context.Context, agent string) error {
 	name := s.freshName()
-	p, err := s.Run(s.On(agent, "lock", name, "--", "sleep", "infinity"))
+	p, err := s.cluster.Run(s.cluster.On(agent, "lock", name, "--", "sleep", "infinity"))
 	if err != nil {
 		return err
 	}
@@ -407,5 +407,5 @@ func (s *soak) killCommand(ctx context.Context, agent string) error {
 	}
 	s.leases.Add(1)
 	count := func(ctx context.Context, _ *dmutex.Lease) error { return s.count(ctx) }
-	return errors.Join(p.Kill(), lab.Connect(s.Client(agent)).Mutex(name).Do(ctx, count))
+	return errors.Join(p.Kill(), lab.Connect(s.cluster.Client(agent)).Mutex(name).Do(ctx, count))
 }

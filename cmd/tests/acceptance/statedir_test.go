@@ -33,13 +33,13 @@ const (
 	wholeFile = "a whole file"
 )
 
-func (s *site) stateFile(host, name string) string { return filepath.Join(s.StateDir(host), name) }
+func (c *cluster) stateFile(host, name string) string { return filepath.Join(c.StateDir(host), name) }
 
-func (s *site) checkpointState(host string) string {
-	if _, err := os.Stat(s.stateFile(host, "checkpoint.json.next")); err == nil {
+func (c *cluster) checkpointState(host string) string {
+	if _, err := os.Stat(c.stateFile(host, "checkpoint.json.next")); err == nil {
 		return halfFile
 	}
-	switch text, err := os.ReadFile(s.stateFile(host, "checkpoint.json")); {
+	switch text, err := os.ReadFile(c.stateFile(host, "checkpoint.json")); {
 	case err != nil:
 		return noFile
 	case json.Valid(text):
@@ -49,29 +49,29 @@ func (s *site) checkpointState(host string) string {
 }
 
 // editFile modifies a file in place, because the agent would reject a new file as a copy.
-func (s *site) editFile(host, name string, edit func([]byte) []byte) {
-	s.t.Helper()
-	path := s.stateFile(host, name)
+func (c *cluster) editFile(host, name string, edit func([]byte) []byte) {
+	c.t.Helper()
+	path := c.stateFile(host, name)
 	text, err := os.ReadFile(path)
-	s.must(err)
-	s.must(os.WriteFile(path, edit(text), 0o600))
+	c.must(err)
+	c.must(os.WriteFile(path, edit(text), 0o600))
 }
 
 // expectStartupWait checks that an agent has just started without a checkpoint, and that its
 // explanation contains the words.
-func (s *site) expectStartupWait(host, words string) {
-	s.t.Helper()
-	node, err := s.Status(s.t.Context(), host)
-	s.must(err)
-	expect(s.t, node.Start != status.CleanStart, "start of %s: %q", host, node.Start)
-	waits := node.Membership.Role == status.RoleLearner || s.self(host).StartupWait > 0
-	expect(s.t, waits && strings.Contains(node.Start, words), "it waits: %t, and should report %q", waits, words)
+func (c *cluster) expectStartupWait(host, words string) {
+	c.t.Helper()
+	node, err := c.Status(c.t.Context(), host)
+	c.must(err)
+	expect(c.t, node.Start != status.CleanStart, "start of %s: %q", host, node.Start)
+	waits := node.Membership.Role == status.RoleLearner || c.self(host).StartupWait > 0
+	expect(c.t, waits && strings.Contains(node.Start, words), "it waits: %t, and should report %q", waits, words)
 }
 
 // killer interrupts restarts. The checkpoint is written or read within a millisecond. A random kill
 // would rarely hit that window, so some kills wait for it.
 type killer struct {
-	*site
+	cluster *cluster
 
 	random            *rand.Rand
 	stopFor, startFor time.Duration // The durations of an undisturbed stop and start.
@@ -88,11 +88,11 @@ func (k *killer) upTo(d time.Duration) time.Duration { return time.Duration(k.ra
 // inStop kills an agent after SIGTERM, when the delay has passed or the checkpoint has reached one
 // of the given states.
 func (k *killer) inStop(host string, after time.Duration, aim ...string) string {
-	agent, err := k.Agent(host)
-	k.must(err)
-	k.must(agent.Signal(syscall.SIGTERM))
-	spin(after, func() bool { return slices.Contains(aim, k.checkpointState(host)) })
-	k.must(agent.Kill())
+	agent, err := k.cluster.Agent(host)
+	k.cluster.must(err)
+	k.cluster.must(agent.Signal(syscall.SIGTERM))
+	spin(after, func() bool { return slices.Contains(aim, k.cluster.checkpointState(host)) })
+	k.cluster.must(agent.Kill())
 	if agent.Status() == 0 {
 		return ""
 	}
@@ -102,12 +102,12 @@ func (k *killer) inStop(host string, after time.Duration, aim ...string) string 
 // inStart restarts an agent, and kills the new process a delay after the checkpoint has reached the
 // given state.
 func (k *killer) inStart(host, aim string, after time.Duration) string {
-	k.stop(host)
-	agent, err := k.Run(k.AgentCommand(host))
-	k.must(err)
-	spin(k.ttl, func() bool { return k.checkpointState(host) == aim })
+	k.cluster.stop(host)
+	agent, err := k.cluster.Run(k.cluster.AgentCommand(host))
+	k.cluster.must(err)
+	spin(k.cluster.options.ttl, func() bool { return k.cluster.checkpointState(host) == aim })
 	time.Sleep(after)
-	k.must(agent.Kill())
+	k.cluster.must(agent.Kill())
 	return "in the start"
 }
 
@@ -118,16 +118,16 @@ func (k *killer) strike(host string, way int) string {
 	case 0:
 		return k.inStop(host, k.upTo(k.stopFor>>k.random.IntN(10))) // The checkpoint is written early in a stop.
 	case 1:
-		return k.inStop(host, k.ttl, halfFile, wholeFile)
+		return k.inStop(host, k.cluster.options.ttl, halfFile, wholeFile)
 	case 2:
-		return k.inStop(host, k.ttl, wholeFile)
+		return k.inStop(host, k.cluster.options.ttl, wholeFile)
 	case 3:
 		return k.inStart(host, wholeFile, k.upTo(k.startFor))
 	case 4:
 		return k.inStart(host, noFile, k.upTo(k.startFor/4))
 	default:
-		k.stop(host)
-		k.editFile(host, "checkpoint.json", func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
+		k.cluster.stop(host)
+		k.cluster.editFile(host, "checkpoint.json", func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
 		return "by truncating the file"
 	}
 }
@@ -136,20 +136,20 @@ func (k *killer) strike(host string, way int) string {
 func (k *killer) try(way int) (outcome string) {
 	list := hosts(5)
 	k.random.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
-	host, q := list[0], k.lineUp(fmt.Sprint("job ", way), list[:4]...)
+	host, q := list[0], k.cluster.lineUp(fmt.Sprint("job ", way), list[:4]...)
 	where := k.strike(host, way)
-	left := k.checkpointState(host)
-	k.launch(host)
-	start := k.self(host).Start
-	expect(k.t, k.checkpointState(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
-		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.checkpointState(host))
-	time.Sleep(k.ttl * 3 / 2) // If the job has lost its lock, the first waiter starts by then.
-	statuses, entries := q.end(k.t)
-	expect(k.t, overlaps(entries) == 0, "%d overlaps", overlaps(entries))
+	left := k.cluster.checkpointState(host)
+	k.cluster.launch(host)
+	start := k.cluster.self(host).Start
+	expect(k.cluster.t, k.cluster.checkpointState(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
+		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.cluster.checkpointState(host))
+	time.Sleep(k.cluster.options.ttl * 3 / 2) // If the job has lost its lock, the first waiter starts by then.
+	statuses, entries := q.end(k.cluster.t)
+	expect(k.cluster.t, overlaps(entries) == 0, "%d overlaps", overlaps(entries))
 	for _, waiter := range q.programs[1:] {
 		waiter.want(0)
 	}
-	k.awaitReadyz(host)
+	k.cluster.awaitReadyz(host)
 	if where == "" {
 		return ""
 	}
@@ -162,13 +162,13 @@ func TestCrashInRestart(t *testing.T) {
 	alone(t, func(t testing.TB) {
 		seed := cmp.Or(*firstSeed, testseed.New(t))
 		t.Logf("     replay: .ci/acceptance -run CrashInRestart -seed %d", seed)
-		k := &killer{random: rand.New(rand.NewPCG(seed, 0))}
-		k.site = startSite(t, setup{ttl: 2 * shortTTL, roundTrip: *roundTrip}, hosts(5))
-		k.jobs.contend(moment, hosts(5)...)
+		c := startConfiguredHosts(t, hostOptions{members: hosts(5), ttl: 2 * shortTTL, roundTrip: *roundTrip})
+		k := &killer{cluster: c, random: rand.New(rand.NewPCG(seed, 0))}
+		k.cluster.jobs.contend(moment, hosts(5)...)
 		began := time.Now()
-		k.stop("h1")
+		k.cluster.stop("h1")
 		k.stopFor = time.Since(began)
-		k.launch("h1")
+		k.cluster.launch("h1")
 		k.startFor = time.Since(began) - k.stopFor
 		t.Logf("     left alone, a stop takes %v and a start %v", k.stopFor, k.startFor)
 		outcomes := make(map[string]int)
@@ -181,17 +181,17 @@ func TestCrashInRestart(t *testing.T) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			t.Logf("     %2d times %s", outcomes[outcome], cmp.Or(outcome, "too late"))
 		}
-		k.jobs.expectSafe()
+		k.cluster.jobs.expectSafe()
 	})
 }
 
 // sh runs a script in the parent of all state directories.
-func (s *site) sh(script string) {
-	s.t.Helper()
-	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", script)
-	cmd.Dir = filepath.Dir(s.StateDir("h1"))
+func (c *cluster) sh(script string) {
+	c.t.Helper()
+	cmd := exec.CommandContext(c.t.Context(), "sh", "-ec", script)
+	cmd.Dir = filepath.Dir(c.StateDir("h1"))
 	if output, err := cmd.CombinedOutput(); err != nil {
-		s.t.Fatalf("%s: %v: %s", script, err, output)
+		c.t.Fatalf("%s: %v: %s", script, err, output)
 	}
 }
 
@@ -199,15 +199,15 @@ func (s *site) sh(script string) {
 // to start next.
 type stateFault struct {
 	name, words string
-	apply       func(s *site) string
+	apply       func(c *cluster) string
 }
 
 func stateFaults() []stateFault {
-	between := func(before, after, next string) func(*site) string {
-		return func(s *site) string {
-			s.sh(before)
-			s.stop("h3")
-			s.sh(after)
+	between := func(before, after, next string) func(*cluster) string {
+		return func(c *cluster) string {
+			c.sh(before)
+			c.stop("h3")
+			c.sh(after)
 			return next
 		}
 	}
@@ -215,20 +215,20 @@ func stateFaults() []stateFault {
 		{"full", "did not stop cleanly", between("! cat /dev/zero >h3/ballast", "", "h3")},
 		{"read-only at the stop", "did not stop cleanly", between("mount -o remount,ro h3", "", "h3")},
 		{"read-only at the start", "cannot read and remove", between("", "mount -o remount,ro h3", "h3")},
-		{"copied to a second host", "a copy", func(s *site) string {
-			s.publish([]string{"h1", "h2", spare})
-			return between("", "cp -a h3 "+spare, spare)(s)
+		{"copied to a second host", "a copy", func(c *cluster) string {
+			c.publish([]string{"h1", "h2", spare})
+			return between("", "cp -a h3 "+spare, spare)(c)
 		}},
-		{"with a checkpoint that was already used", "a copy", func(s *site) string {
-			s.launch(between("", "cp -a h3/checkpoint.json backup", "h3")(s))
-			s.expectClean("h3")
-			s.kill("h3")
-			s.sh("cp -a backup h3/checkpoint.json")
+		{"with a checkpoint that was already used", "a copy", func(c *cluster) string {
+			c.launch(between("", "cp -a h3/checkpoint.json backup", "h3")(c))
+			c.expectClean("h3")
+			c.kill("h3")
+			c.sh("cp -a backup h3/checkpoint.json")
 			return "h3"
 		}},
-		{"from before the last boot", "last boot", func(s *site) string {
-			s.stop("h3")
-			s.editFile("h3", "checkpoint.json", func(text []byte) []byte {
+		{"from before the last boot", "last boot", func(c *cluster) string {
+			c.stop("h3")
+			c.editFile("h3", "checkpoint.json", func(text []byte) []byte {
 				text = bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
 				_, members, _ := bytes.Cut(text, []byte(","))
 				return durable.AddChecksum(append([]byte("{"), members...))
@@ -238,15 +238,15 @@ func stateFaults() []stateFault {
 	}
 }
 
-// newSiteWithSmallDisk creates a site in which h3 has a disk of 128 KiB, and respects permissions
+// newHostsWithSmallDisk creates hosts of which h3 has a disk of 128 KiB, and respects permissions
 // even if the test runs as root.
-func newSiteWithSmallDisk(t testing.TB, ttl time.Duration) *site {
+func newHostsWithSmallDisk(t testing.TB, ttl time.Duration) *cluster {
 	t.Helper()
-	s := newSite(t, setup{ttl: ttl})
-	s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}}
-	s.sh("mkdir h3; mount -t tmpfs -o size=128k,mode=700 tmpfs h3")
-	t.Cleanup(func() { s.must(syscall.Unmount(s.StateDir("h3"), syscall.MNT_DETACH)) })
-	return s
+	c := newConfiguredHosts(t, hostOptions{ttl: ttl})
+	c.options.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", c.Command().Path}}
+	c.sh("mkdir h3; mount -t tmpfs -o size=128k,mode=700 tmpfs h3")
+	t.Cleanup(func() { c.must(syscall.Unmount(c.StateDir("h3"), syscall.MNT_DETACH)) })
+	return c
 }
 
 // An agent that cannot trust its checkpoint reports that, and performs the startup wait.
@@ -256,14 +256,14 @@ func TestBadStateDirectory(t *testing.T) {
 	for _, m := range stateFaults() {
 		t.Run(m.name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := newSiteWithSmallDisk(t, ttl)
-				s.found(hosts(3), hosts(3)...)
-				s.awaitReadyz(hosts(3)...)
-				q := s.lineUp("job", "h3", "h1")
-				next := m.apply(s)
-				s.start(hosts(3), next)
-				s.expectStartupWait(next, m.words)
-				s.lock(next, "next", "--wait", "30s", "--", "true").want(0)
+				c := newHostsWithSmallDisk(t, ttl)
+				c.found(hosts(3), hosts(3)...)
+				c.awaitReadyz(hosts(3)...)
+				q := c.lineUp("job", "h3", "h1")
+				next := m.apply(c)
+				c.start(hosts(3), next)
+				c.expectStartupWait(next, m.words)
+				c.lock(next, "next", "--wait", "30s", "--", "true").want(0)
 				poll.Until(t, patience, "the waiter's turn", func() bool { return q.journal.has("1", 0) })
 				q.programs[0].want(70)
 				_, entries := q.end(t)
@@ -275,28 +275,28 @@ func TestBadStateDirectory(t *testing.T) {
 
 // expectRefusal checks that the agent of h3 does not start, and that its message contains the
 // advice.
-func (s *site) expectRefusal(advice string) {
-	s.t.Helper()
-	p := s.dmutex("h3", append([]string{"agent"}, s.flags("h3")...)...)
+func (c *cluster) expectRefusal(advice string) {
+	c.t.Helper()
+	p := c.dmutex("h3", append([]string{"agent"}, c.flags("h3")...)...)
 	status := p.wait()
 	want := 64
 	if advice == "space" { // A service manager must keep trying until the disk has room.
 		want = 1
 	}
-	expect(s.t, status == want && strings.Contains(p.output(), advice), "exit status %d: %s", status, p.output())
+	expect(c.t, status == want && strings.Contains(p.output(), advice), "exit status %d: %s", status, p.output())
 }
 
 // An agent refuses a state directory that it cannot use, and its advice works.
 func TestUnusableStateDirectory(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
-	edit := func(change func([]byte) []byte) func(*site) {
-		return func(s *site) { s.editFile("h3", "state.json", change) }
+	edit := func(change func([]byte) []byte) func(*cluster) {
+		return func(c *cluster) { c.editFile("h3", "state.json", change) }
 	}
-	script := func(text string) func(*site) { return func(s *site) { s.sh(text) } }
+	script := func(text string) func(*cluster) { return func(c *cluster) { c.sh(text) } }
 	const remove = "mkdir damaged; mv h3/* damaged"
 	for name, test := range map[string]struct {
-		damage      func(*site)
+		damage      func(*cluster)
 		advice, fix string
 	}{
 		"truncated":       {edit(func(text []byte) []byte { return text[:len(text)/2] }), "move the files", remove},
@@ -308,20 +308,20 @@ func TestUnusableStateDirectory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := newSiteWithSmallDisk(t, shortTTL)
-				s.found(hosts(3), hosts(3)...)
-				s.jobs.contend(moment, hosts(3)...)
-				s.awaitReadyz(hosts(3)...)
-				before := s.token("h3")
-				s.kill("h3")
-				test.damage(s)
-				s.expectRefusal(test.advice)
-				s.sh(test.fix)
-				s.launch("h3")
-				s.awaitReadyz("h3")
-				s.kill("h1") // From now on each token needs h3.
-				expectHigherToken(t, before, s.token("h3"))
-				s.jobs.expectSafe()
+				c := newHostsWithSmallDisk(t, shortTTL)
+				c.found(hosts(3), hosts(3)...)
+				c.jobs.contend(moment, hosts(3)...)
+				c.awaitReadyz(hosts(3)...)
+				before := c.token("h3")
+				c.kill("h3")
+				test.damage(c)
+				c.expectRefusal(test.advice)
+				c.sh(test.fix)
+				c.launch("h3")
+				c.awaitReadyz("h3")
+				c.kill("h1") // From now on each token needs h3.
+				expectHigherToken(t, before, c.token("h3"))
+				c.jobs.expectSafe()
 			})
 		})
 	}
@@ -338,26 +338,26 @@ func flipBitOfCeiling(text []byte) []byte {
 func TestFullDisk(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, list := newSiteWithSmallDisk(t, shortTTL), hosts(4)
-		s.found(hosts(3), hosts(3)...)
-		s.jobs.contend(moment, "h1", "h2")
-		s.awaitReadyz(hosts(3)...)
-		before := s.token("h1")
-		s.sh("! cat /dev/zero >h3/ballast")
-		s.awaitMembers("h3", "no space left")
-		s.kill("h2") // From now on each token needs h3.
-		expectHigherToken(t, before, s.token("h1"))
+		c, list := newHostsWithSmallDisk(t, shortTTL), hosts(4)
+		c.found(hosts(3), hosts(3)...)
+		c.jobs.contend(moment, "h1", "h2")
+		c.awaitReadyz(hosts(3)...)
+		before := c.token("h1")
+		c.sh("! cat /dev/zero >h3/ballast")
+		c.awaitMembers("h3", "no space left")
+		c.kill("h2") // From now on each token needs h3.
+		expectHigherToken(t, before, c.token("h1"))
 
-		s.start(list, "h2", "h4")
-		s.reload(list, "h1")
-		s.awaitVoters(list, "h1", "h2", "h4")
-		s.awaitMembers("h1", "Warning: h3 is stuck at an older configuration")
-		before = s.token("h1")
-		s.sh("rm h3/ballast")
-		s.awaitVoters(list, "h3")
-		s.awaitReadyz(list...)
-		s.kill("h2")
-		expectHigherToken(t, before, s.token("h3"))
-		s.jobs.expectSafe()
+		c.start(list, "h2", "h4")
+		c.reload(list, "h1")
+		c.awaitVoters(list, "h1", "h2", "h4")
+		c.awaitMembers("h1", "Warning: h3 is stuck at an older configuration")
+		before = c.token("h1")
+		c.sh("rm h3/ballast")
+		c.awaitVoters(list, "h3")
+		c.awaitReadyz(list...)
+		c.kill("h2")
+		expectHigherToken(t, before, c.token("h3"))
+		c.jobs.expectSafe()
 	})
 }

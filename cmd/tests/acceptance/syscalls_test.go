@@ -53,37 +53,37 @@ func TestCrashAtEachSystemCall(t *testing.T) {
 // killAfterCall reports false if the run had fewer system calls, so that h3 was not killed.
 func killAfterCall(t testing.TB, call int) bool {
 	t.Logf("     replay: .ci/acceptance -run CrashAtEachSystemCall -call %d", call)
-	s := newSite(t, setup{ttl: shortTTL})
-	victim := newVictim(s, call)
-	s.jobs.contend(moment, "h1", "h2")
+	c := newConfiguredHosts(t, hostOptions{ttl: shortTTL})
+	victim := newVictim(c, call)
+	c.jobs.contend(moment, "h1", "h2")
 	if !victim.liveUntilKilled() {
 		expect(t, victim.calls.Load() > 50, "the whole run has %d system calls on the state directory", victim.calls.Load())
 		return false
 	}
 	t.Logf("     killed after call %d: %s", call, *victim.lastCall.Load())
 	<-victim.process.Done()
-	s.programs = nil
-	s.launch("h3")
-	s.awaitVoters(victim.peers, victim.peers...)
-	s.awaitReadyz(victim.peers...)
-	version, want := s.membership("h3").Configuration, uint64(len(victim.peers)-2)
+	c.options.programs = nil
+	c.launch("h3")
+	c.awaitVoters(victim.peers, victim.peers...)
+	c.awaitReadyz(victim.peers...)
+	version, want := c.membership("h3").Configuration, uint64(len(victim.peers)-2)
 	expect(t, version == want, "h3 is a voter of version %d, want %d", version, want)
-	before := s.token("h1")
-	s.kill("h1")
-	expectHigherToken(t, before, s.token("h3"))
-	value, err := s.Client("h3").Value(t.Context(), "counter", patience)
-	s.must(err)
+	before := c.token("h1")
+	c.kill("h1")
+	expectHigherToken(t, before, c.token("h3"))
+	value, err := c.Client("h3").Value(t.Context(), "counter", patience)
+	c.must(err)
 	found, _ := strconv.ParseInt(string(value.Data), 10, 64)
 	written := victim.written.Load()
 	expect(t, found == written || found == written+1, "the value is %d, and %d was acknowledged", found, written)
-	s.jobs.expectSafe()
+	c.jobs.expectSafe()
 	return true
 }
 
 // victim is the agent of h3 under strace. strace stops the agent after each system call on the
 // state directory, and the victim then either continues it or kills it.
 type victim struct {
-	*site
+	cluster *cluster
 
 	process  *fleet.Process
 	peers    []string // The peers of h1 and h2.
@@ -93,20 +93,20 @@ type victim struct {
 	lastCall atomic.Pointer[string]
 }
 
-func newVictim(s *site, killAt int) *victim {
-	v, trace := &victim{site: s, peers: hosts(3), killAt: int64(killAt)}, s.path("trace")
-	s.must(syscall.Mkfifo(trace, 0o600))
+func newVictim(c *cluster, killAt int) *victim {
+	v, trace := &victim{cluster: c, peers: hosts(3), killAt: int64(killAt)}, c.path("trace")
+	c.must(syscall.Mkfifo(trace, 0o600))
 	pipe, err := os.OpenFile(trace, os.O_RDWR, 0) // The pipe stays open from one process to the next.
-	s.must(err)
-	s.t.Cleanup(func() { _ = pipe.Close() })
+	c.must(err)
+	c.t.Cleanup(func() { _ = pipe.Close() })
 	go v.follow(bufio.NewScanner(pipe))
 	// strace's own option "when" counts the calls of each thread separately, so it cannot be used.
 	strace := []string{"strace", "-D", "-f", "-y", "-qq", "-o", trace, "-e", "trace=" + writeCalls, "-e", "inject=" + writeCalls + ":signal=STOP"}
 	// The cache of addresses is left out. A timer drives its calls, which would renumber the others.
 	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "checkpoint.json.next", "values.log", "values.log.next"} {
-		strace = append(strace, "-P", s.stateFile("h3", file))
+		strace = append(strace, "-P", c.stateFile("h3", file))
 	}
-	s.programs = map[string][]string{"h3": append(strace, s.Command().Path)}
+	c.options.programs = map[string][]string{"h3": append(strace, c.Command().Path)}
 	return v
 }
 
@@ -123,8 +123,8 @@ func (v *victim) follow(trace *bufio.Scanner) {
 			} else {
 				_ = syscall.Kill(thread, syscall.SIGCONT)
 			}
-		case strings.Contains(event, v.StateDir("h3")):
-			v.lastCall.Store(new(strings.ReplaceAll(event, v.StateDir("h3"), "STATE")))
+		case strings.Contains(event, v.cluster.StateDir("h3")):
+			v.lastCall.Store(new(strings.ReplaceAll(event, v.cluster.StateDir("h3"), "STATE")))
 		}
 	}
 }
@@ -146,20 +146,20 @@ func (v *victim) isKilled() bool { return v.calls.Load() >= v.killAt }
 // liveUntilKilled takes h3 through a founding, writes of a value, the addition of h4, a clean
 // restart and further writes. It returns true as soon as h3 is killed.
 func (v *victim) liveUntilKilled() bool {
-	v.found(hosts(3), "h1", "h2")
-	v.configure(hosts(3), "h3")
+	v.cluster.found(hosts(3), "h1", "h2")
+	v.cluster.configure(hosts(3), "h3")
 	v.run()
-	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.jobs.holds("h1") > 4 }) || v.killedDuringWrites() {
+	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.cluster.jobs.holds("h1") > 4 }) || v.killedDuringWrites() {
 		return true
 	}
 	v.peers = hosts(4)
-	v.start(v.peers, "h4")
-	v.reload(v.peers, "h1")
-	v.reload(v.peers, "h2")
+	v.cluster.start(v.peers, "h4")
+	v.cluster.reload(v.peers, "h1")
+	v.cluster.reload(v.peers, "h2")
 	if v.killedBefore("the addition of h4", func() bool { return v.isReady(2) }) {
 		return true
 	}
-	v.must(v.process.Signal(syscall.SIGTERM))
+	v.cluster.must(v.process.Signal(syscall.SIGTERM))
 	if v.killedBefore("the stop", func() bool { return async.IsClosed(v.process.Done()) }) {
 		return true
 	}
@@ -170,15 +170,15 @@ func (v *victim) liveUntilKilled() bool {
 // killedDuringWrites increments a value twice at h1. A partition keeps the writes from h2, so that
 // each one needs the log of h3. The partition remains if h3 is killed.
 func (v *victim) killedDuringWrites() bool {
-	v.partition([]string{"h1"}, []string{"h2"})
-	v.awaitPartition("h1", "h2")
-	ctx, cancel := context.WithCancel(v.t.Context())
+	v.cluster.partition([]string{"h1"}, []string{"h2"})
+	v.cluster.awaitPartition("h1", "h2")
+	ctx, cancel := context.WithCancel(v.cluster.t.Context())
 	goal, stopped := v.written.Load()+2, make(chan struct{})
 	go func() {
 		defer close(stopped)
 		for ; v.written.Load() < goal && ctx.Err() == nil; time.Sleep(moment) {
 			next := strconv.AppendInt(nil, v.written.Load()+1, 10)
-			if _, err := v.Client("h1").SetValue(ctx, "counter", client.Write{Data: next}, 0); err == nil {
+			if _, err := v.cluster.Client("h1").SetValue(ctx, "counter", client.Write{Data: next}, 0); err == nil {
 				v.written.Add(1)
 			}
 		}
@@ -187,19 +187,19 @@ func (v *victim) killedDuringWrites() bool {
 	if v.killedBefore("the writes", func() bool { return v.written.Load() == goal }) {
 		return true
 	}
-	v.Faults().Heal()
+	v.cluster.Faults().Heal()
 	return false
 }
 
-func (v *victim) run() { v.process = v.daemon("h3", v.AgentCommand("h3")) }
+func (v *victim) run() { v.process = v.cluster.daemon("h3", v.cluster.AgentCommand("h3")) }
 
 func (v *victim) isReady(version uint64) bool {
-	node, err := v.Status(v.t.Context(), "h3")
+	node, err := v.cluster.Status(v.cluster.t.Context(), "h3")
 	return err == nil && node.Ready && node.Membership.Configuration == version
 }
 
 // killedBefore waits until h3 is killed or done returns true, and reports whether h3 was killed.
 func (v *victim) killedBefore(what string, done func() bool) bool {
-	v.await(what, func() (string, bool) { return v.process.Stderr(), v.isKilled() || done() })
+	v.cluster.await(what, func() (string, bool) { return v.process.Stderr(), v.isKilled() || done() })
 	return v.isKilled()
 }

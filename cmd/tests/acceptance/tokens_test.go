@@ -23,14 +23,14 @@ const day = 24 * time.Hour
 func TestMajorityIssuesTokens(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: ttl}, hosts(3))
-		s.kill("h3")
-		before := s.token("h1")
-		s.stop("h2")
+		c := startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl})
+		c.kill("h3")
+		before := c.token("h1")
+		c.stop("h2")
 		time.Sleep(ttl)
-		s.launch("h2")
-		s.expectStartupWait("h2", "")
-		expectHigherToken(t, before, s.token("h1"))
+		c.launch("h2")
+		c.expectStartupWait("h2", "")
+		expectHigherToken(t, before, c.token("h1"))
 	})
 }
 
@@ -38,45 +38,45 @@ func TestMajorityIssuesTokens(t *testing.T) {
 func TestWrongWallClocks(t *testing.T) {
 	needsHosts(t)
 	program := buildWithClockOffset(t)
-	start := func(t testing.TB) *site {
-		return startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: make(map[string][]string)}, hosts(3))
+	start := func(t testing.TB) *cluster {
+		return startConfiguredHosts(t, hostOptions{members: hosts(3), ttl: ttl, roundTrip: *roundTrip, programs: make(map[string][]string)})
 	}
 	t.Run("ten years pass, and nothing expires", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := start(t)
-			before := s.token("h1")
+			c := start(t)
+			before := c.token("h1")
 			for _, name := range hosts(3) { // The members connect across the difference, too.
-				s.kill(name)
-				s.boot(program, 3653*day, name)
-				s.awaitReadyz(hosts(3)...)
+				c.kill(name)
+				c.boot(program, 3653*day, name)
+				c.awaitReadyz(hosts(3)...)
 			}
-			expectHigherToken(t, before, s.token("h2"))
-			members := s.dmutex("h1", "members")
+			expectHigherToken(t, before, c.token("h2"))
+			members := c.dmutex("h1", "members")
 			members.wait()
 			expect(t, !strings.Contains(strings.ToLower(members.output()), "expire"), "something expires: %s", members.output())
 		})
 	})
 	t.Run("one member boots a day ahead", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := start(t)
-			s.kill("h1")
-			s.boot(program, day, "h1")
-			s.awaitReadyz("h1")
-			before := s.token("h1")
-			s.stop(hosts(3)...)
+			c := start(t)
+			c.kill("h1")
+			c.boot(program, day, "h1")
+			c.awaitReadyz("h1")
+			before := c.token("h1")
+			c.stop(hosts(3)...)
 			time.Sleep(ttl)
-			s.boot(program, 0, hosts(3)...)
-			expectHigherToken(t, before, s.token("h2"))
+			c.boot(program, 0, hosts(3)...)
+			expectHigherToken(t, before, c.token("h2"))
 		})
 	})
 	t.Run("all lose power, and two boot a day behind", func(t *testing.T) {
 		stall.Try(t, func(t testing.TB) {
-			s := start(t)
-			before := s.token("h3")
-			s.kill(hosts(3)...)
+			c := start(t)
+			before := c.token("h3")
+			c.kill(hosts(3)...)
 			began := time.Now()
-			s.boot(program, -day, "h1", "h2")
-			expectHigherToken(t, before, s.token("h1"))
+			c.boot(program, -day, "h1", "h2")
+			expectHigherToken(t, before, c.token("h1"))
 			took := time.Since(began)
 			expect(stall.Timing(t), took < 2*ttl, "the next token came %.2f s after the boot, bound %v", took.Seconds(), 2*ttl)
 		})
@@ -117,15 +117,15 @@ func withClockOffset(program string, offset time.Duration) []string {
 }
 
 // boot starts agents whose wall clocks are off, and checks that their histories show the offset.
-func (s *site) boot(program string, offset time.Duration, names ...string) {
-	s.t.Helper()
+func (c *cluster) boot(program string, offset time.Duration, names ...string) {
+	c.t.Helper()
 	for _, name := range names {
-		s.programs[name] = withClockOffset(program, offset)
-		s.launch(name)
-		history, err := s.Client(name).History(s.t.Context())
-		s.must(err)
+		c.options.programs[name] = withClockOffset(program, offset)
+		c.launch(name)
+		history, err := c.Client(name).History(c.t.Context())
+		c.must(err)
 		if got := time.Until(history.Entries[0].Time); (got - offset).Abs() > time.Minute {
-			s.t.Fatalf("the clock of %s is off by %v, want %v", name, got, offset)
+			c.t.Fatalf("the clock of %s is off by %v, want %v", name, got, offset)
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 func TestUnauthenticatedPeersAreDisconnected(t *testing.T) {
 	const memoryBound = 16 << 20
 	check(t, func(t testing.TB) {
-		c := startMembers(t, 3)
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3)})
 		memory := func() int {
 			usage, err := c.Usage(t.Context(), "n1")
 			if err != nil {

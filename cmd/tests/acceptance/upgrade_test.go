@@ -49,9 +49,9 @@ func buildPrevious(t *testing.T) string {
 	return filepath.Join(dir, "previous")
 }
 
-// upgrade is a site whose hosts each have their own file of the program.
+// upgrade replaces the program of a cluster, whose hosts each have their own file of it.
 type upgrade struct {
-	*site
+	cluster *cluster
 
 	members    []string
 	finished   []string // The jobs that have succeeded.
@@ -75,15 +75,15 @@ func install(t testing.TB, program, path string) {
 // replace installs a program on a host and restarts its agent, while each host increments a counter.
 // The host then finishes a new job, and is asked to run all finished jobs again.
 func (u *upgrade) replace(host, file string) {
-	u.t.Helper()
+	u.cluster.t.Helper()
 	var writers []*program
 	for _, name := range u.members {
 		const increment = `n=$("$0" value count) && sleep 0.1 && "$0" value count --set $((n + 1))`
-		writers = append(writers, u.lock(name, "count", "--wait", "1m", "--", "sh", "-c", increment, u.programs[name][0]))
+		writers = append(writers, u.cluster.lock(name, "count", "--wait", "1m", "--", "sh", "-c", increment, u.cluster.options.programs[name][0]))
 	}
-	install(u.t, file, u.programs[host][0])
-	u.roll(host)
-	u.expectClean(host)
+	install(u.cluster.t, file, u.cluster.options.programs[host][0])
+	u.cluster.roll(host)
+	u.cluster.expectClean(host)
 	for _, writer := range writers {
 		if u.succeeds(writer) {
 			u.increments++
@@ -91,12 +91,12 @@ func (u *upgrade) replace(host, file string) {
 	}
 	u.finished = append(u.finished, fmt.Sprint("job", len(u.finished)))
 	for _, job := range u.finished {
-		u.succeeds(u.lock(host, job, append([]string{"--once", "ever"}, u.runs.worker(job, 0)...)...))
+		u.succeeds(u.cluster.lock(host, job, append([]string{"--once", "ever"}, u.runs.worker(job, 0)...)...))
 	}
 }
 
 func (u *upgrade) succeeds(command *program) bool {
-	u.t.Helper()
+	u.cluster.t.Helper()
 	command.want(0)
 	u.timedOut = u.timedOut || fleet.TimedOut(command.Status())
 	return command.Status() == 0
@@ -111,41 +111,42 @@ func TestUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	alone(t, func(t testing.TB) {
-		u, programs := &upgrade{members: hosts(5), runs: newJournal(t)}, make(map[string][]string)
-		for _, name := range u.members {
+		members, programs := hosts(5), make(map[string][]string)
+		for _, name := range members {
 			programs[name] = []string{filepath.Join(t.TempDir(), "dmutex")}
 			install(t, previous, programs[name][0])
 		}
-		u.site = startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: programs}, u.members).busy(u.members)
-		u.dmutex("h1", "value", "count", "--set", "0").want(0)
-		queues := u.lineUpFive()
+		c := startConfiguredHosts(t, hostOptions{members: members, ttl: ttl, roundTrip: *roundTrip, programs: programs}).keepBusy(members)
+		u := &upgrade{cluster: c, members: members, runs: newJournal(t)}
+		u.cluster.dmutex("h1", "value", "count", "--set", "0").want(0)
+		queues := u.cluster.lineUpFive()
 		for _, name := range u.members {
 			u.replace(name, current)
 		}
-		queues = append(queues, u.lineUp("job of the new version", "h2", "h1", "h3"))
+		queues = append(queues, u.cluster.lineUp("job of the new version", "h2", "h1", "h3"))
 		for _, name := range u.members {
 			u.replace(name, previous)
 		}
-		u.expectServed(queues...)
-		u.jobs.expectUndisturbed()
+		u.cluster.expectServed(queues...)
+		u.cluster.jobs.expectUndisturbed()
 		u.expectNothingRepeatedOrLost()
 	})
 }
 
 func (u *upgrade) expectNothingRepeatedOrLost() {
-	u.t.Helper()
-	reporter := u.t
+	u.cluster.t.Helper()
+	reporter := u.cluster.t
 	if u.timedOut {
-		reporter = stall.Timing(u.t)
+		reporter = stall.Timing(u.cluster.t)
 	}
 	runs := 0
-	for _, e := range u.runs.entries(u.t) {
+	for _, e := range u.runs.entries(u.cluster.t) {
 		if e.word == "in" {
 			runs++
 		}
 	}
 	expect(reporter, runs == len(u.finished), "%d finished jobs ran %d times", len(u.finished), runs)
-	read := u.dmutex("h1", "value", "count")
+	read := u.cluster.dmutex("h1", "value", "count")
 	read.want(0)
 	count := read.output()
 	expect(reporter, count == fmt.Sprint(u.increments), "the counter is %s after %d increments", count, u.increments)

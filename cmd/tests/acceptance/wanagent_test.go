@@ -22,10 +22,10 @@ import (
 // wanCleanup is how long the example's leader cleans up. No fault may end its lease sooner.
 const wanCleanup = 3 * time.Second
 
-// wanAgents runs the program cmd/examples/wanagent on hosts. All processes append to one file, so
+// wanExample runs the program cmd/examples/wanagent on hosts. All processes append to one file, so
 // the order of its lines is the order of the events.
-type wanAgents struct {
-	*cluster
+type wanExample struct {
+	cluster *cluster
 
 	keys      string
 	output    *os.File
@@ -58,20 +58,20 @@ func TestWANAgent(t *testing.T) {
 	program := buildWANAgent(t)
 	check(t, func(t testing.TB) {
 		began := time.Now()
-		w := newWANAgents(t, program, 5)
-		for _, host := range w.Nodes() {
+		w := installWANExample(newWANHosts(t, program, fleet.Names(5)))
+		for _, host := range w.cluster.Nodes() {
 			w.start(host)
 		}
-		w.dmutex("n1", "init").want(0)
+		w.cluster.dmutex("n1", "init").want(0)
 		w.awaitTerm(1)
 		poll.Until(t, patience, "the first report", func() bool { return w.reports() > 0 })
 
-		w.endTerm("dmutex unlock", "asked to step down", func(string) { w.dmutex("n2", "unlock", "leader").want(0) })
+		w.endTerm("dmutex unlock", "asked to step down", func(string) { w.cluster.dmutex("n2", "unlock", "leader").want(0) })
 		w.start(w.endTerm("SIGTERM", "closed", w.stop))
 		w.start(w.endTerm("kill -9", "killed", w.kill))
 		w.awaitMembers()
-		w.endTerm("a partition", "was lost", func(host string) { w.Faults().Isolate(host) })
-		w.Faults().Heal()
+		w.endTerm("a partition", "was lost", func(host string) { w.cluster.Faults().Isolate(host) })
+		w.cluster.Faults().Heal()
 		w.awaitMembers()
 
 		w.replaceMember()
@@ -89,18 +89,21 @@ func TestWANAgent(t *testing.T) {
 	})
 }
 
-func newWANAgents(t testing.TB, program string, hosts int) *wanAgents {
-	w := &wanAgents{
-		cluster: newCluster(t, fleet.Config{
-			Members: fleet.Names(hosts), Network: fleet.Hosts, Delay: 40 * time.Millisecond,
-			Env: []string{"WANAGENT=" + program},
-		}),
-		keys: t.TempDir(), members: fleet.Names(3), processes: make(map[string]*fleet.Process),
-	}
-	w.dmutex("", "keygen", "--keys", w.keys).want(0)
+// newWANHosts returns distant hosts without agents, on which $WANAGENT is the program.
+func newWANHosts(t testing.TB, program string, hosts []string) *cluster {
+	return newCluster(t, fleet.Config{
+		Members: hosts, Network: fleet.Hosts, Delay: 40 * time.Millisecond, Env: []string{"WANAGENT=" + program},
+	})
+}
+
+// installWANExample prepares a cluster from newWANHosts, but starts no process.
+func installWANExample(c *cluster) *wanExample {
+	t := c.t
+	w := &wanExample{cluster: c, keys: t.TempDir(), members: fleet.Names(3), processes: make(map[string]*fleet.Process)}
+	w.cluster.dmutex("", "keygen", "--keys", w.keys).want(0)
 	var err error
 	w.output, err = os.OpenFile(filepath.Join(t.TempDir(), "output"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	w.must(err)
+	w.cluster.must(err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the programs wrote:\n%s", w.text())
@@ -111,43 +114,43 @@ func newWANAgents(t testing.TB, program string, hosts int) *wanAgents {
 }
 
 // start starts the program on a host, as a member or as a client, and waits for its status page.
-func (w *wanAgents) start(host string) {
+func (w *wanExample) start(host string) {
 	var peers []string
 	for _, name := range w.members {
-		peers = append(peers, name+"="+w.address(name))
+		peers = append(peers, name+"="+w.cluster.address(name))
 	}
 	role, state := dmutex.RoleClient, ""
 	if slices.Contains(w.members, host) {
-		role, state = dmutex.RoleMember, w.StateDir(host)
+		role, state = dmutex.RoleMember, w.cluster.StateDir(host)
 	}
 	secret, err := os.ReadFile(filepath.Join(w.keys, string(role), "secret"))
-	w.must(err)
-	cmd := w.On(host)
+	w.cluster.must(err)
+	cmd := w.cluster.On(host)
 	cmd.Args = append(cmd.Args[:len(cmd.Args)-1], "sh", "-c", `exec "$WANAGENT" 2>&1`) // It replaces dmutex.
 	cmd.Env = append(cmd.Env, "NAME="+host, "PEERS="+strings.Join(peers, " "), "SECRET="+string(secret), "STATE_DIRECTORY="+state)
 	cmd.Stdout = w.output
-	w.processes[host] = w.daemon(host, cmd)
-	poll.Until(w.t, patience, "the status page of "+host, func() bool {
-		page, err := w.HTTP(host).Get("http://" + w.API(host) + "/ui")
+	w.processes[host] = w.cluster.daemon(host, cmd)
+	poll.Until(w.cluster.t, patience, "the status page of "+host, func() bool {
+		page, err := w.cluster.HTTP(host).Get("http://" + w.cluster.API(host) + "/ui")
 		return err == nil && page.Body.Close() == nil && page.StatusCode == 200
 	})
 }
 
 // stop sends SIGTERM, and waits until the program has exited.
-func (w *wanAgents) stop(host string) {
-	w.must(w.processes[host].Signal(syscall.SIGTERM))
+func (w *wanExample) stop(host string) {
+	w.cluster.must(w.processes[host].Signal(syscall.SIGTERM))
 	status := w.processes[host].Status()
-	expect(w.t, status == 0, "%s exits with %d after SIGTERM", host, status)
+	expect(w.cluster.t, status == 0, "%s exits with %d after SIGTERM", host, status)
 }
 
-func (w *wanAgents) kill(host string) {
-	w.must(w.processes[host].Kill())
+func (w *wanExample) kill(host string) {
+	w.cluster.must(w.processes[host].Kill())
 	_, err := w.output.WriteString(host + " was killed\n")
-	w.must(err)
+	w.cluster.must(err)
 }
 
 // replaceMember makes the client n4 a member in place of n3, with a rolling restart.
-func (w *wanAgents) replaceMember() {
+func (w *wanExample) replaceMember() {
 	w.members = []string{"n1", "n2", "n4"}
 	for _, host := range []string{"n4", "n1", "n2"} {
 		w.stop(host)
@@ -158,37 +161,37 @@ func (w *wanAgents) replaceMember() {
 }
 
 // awaitMembers waits until the members are the voters, and one of them may fail.
-func (w *wanAgents) awaitMembers() {
-	w.dmutex("n1", "members", "--wait-for", strings.Join(w.members, ","), "--wait", "110s").want(0)
-	w.dmutex("n1", "members", "--ok-to-stop", "--wait", "110s").want(0)
+func (w *wanExample) awaitMembers() {
+	w.cluster.dmutex("n1", "members", "--wait-for", strings.Join(w.members, ","), "--wait", "110s").want(0)
+	w.cluster.dmutex("n1", "members", "--ok-to-stop", "--wait", "110s").want(0)
 }
 
 // endTerm applies a fault to the leader, waits for the next one, and returns the former leader.
-func (w *wanAgents) endTerm(name, wantEnd string, fault func(leader string)) string {
-	w.t.Helper()
+func (w *wanExample) endTerm(name, wantEnd string, fault func(leader string)) string {
+	w.cluster.t.Helper()
 	before := w.awaitLeader()
 	last, began := len(before)-1, time.Now()
 	fault(before[last].host)
 	after := w.awaitTerm(len(before) + 1)
 	old, next := after[last], after[last+1]
 	took := time.Since(began)
-	expect(w.t, strings.Contains(old.end, wantEnd) && took >= wanCleanup, "%s: %s follows after %.1f s, and the token rises from %d to %d: %s",
+	expect(w.cluster.t, strings.Contains(old.end, wantEnd) && took >= wanCleanup, "%s: %s follows after %.1f s, and the token rises from %d to %d: %s",
 		name, next.host, took.Seconds(), old.token, next.token, old.end)
 	return old.host
 }
 
-func (w *wanAgents) awaitTerm(number int) (all []term) {
-	w.t.Helper()
-	poll.Until(w.t, patience, "the next leader", func() bool {
+func (w *wanExample) awaitTerm(number int) (all []term) {
+	w.cluster.t.Helper()
+	poll.Until(w.cluster.t, patience, "the next leader", func() bool {
 		all = w.terms()
 		return len(all) >= number
 	})
 	return all
 }
 
-func (w *wanAgents) awaitLeader() (all []term) {
-	w.t.Helper()
-	poll.Until(w.t, patience, "a leader", func() bool {
+func (w *wanExample) awaitLeader() (all []term) {
+	w.cluster.t.Helper()
+	poll.Until(w.cluster.t, patience, "a leader", func() bool {
 		all = w.terms()
 		return all[len(all)-1].end == ""
 	})
@@ -196,8 +199,8 @@ func (w *wanAgents) awaitLeader() (all []term) {
 }
 
 // terms parses the output. It ends the test if two terms overlap, or if a token does not rise.
-func (w *wanAgents) terms() (all []term) {
-	w.t.Helper()
+func (w *wanExample) terms() (all []term) {
+	w.cluster.t.Helper()
 	events := regexp.MustCompile(`(?m)^(\S+) (?:.* INFO leading token=(\d+)|.* INFO no longer leading.*|was killed)\n`)
 	last := &term{end: "the start"}
 	for _, event := range events.FindAllStringSubmatch(w.text(), -1) {
@@ -209,9 +212,9 @@ func (w *wanAgents) terms() (all []term) {
 				last.end = strings.TrimSpace(event[0])
 			}
 		case last.end == "":
-			w.t.Fatalf("FAIL %s leads while %s still does", host, last.host)
+			w.cluster.t.Fatalf("FAIL %s leads while %s still does", host, last.host)
 		case token <= last.token:
-			w.t.Fatalf("FAIL the token %d of %s follows %d", token, host, last.token)
+			w.cluster.t.Fatalf("FAIL the token %d of %s follows %d", token, host, last.token)
 		default:
 			all = append(all, term{host: host, token: token})
 			last = &all[len(all)-1]
@@ -220,10 +223,10 @@ func (w *wanAgents) terms() (all []term) {
 	return all
 }
 
-func (w *wanAgents) reports() int { return strings.Count(w.text(), "writing the report") }
+func (w *wanExample) reports() int { return strings.Count(w.text(), "writing the report") }
 
-func (w *wanAgents) text() string {
+func (w *wanExample) text() string {
 	text, err := os.ReadFile(w.output.Name())
-	w.must(err)
+	w.cluster.must(err)
 	return string(text)
 }

@@ -56,6 +56,8 @@ type Config struct {
 	Lock client.Options
 	// Tokens makes [Fleet.Acquire] fetch a fencing token for each lease.
 	Tokens bool
+	// TTL, if set, is passed to each agent as --ttl.
+	TTL time.Duration
 	// Flags, if set, is called at each start of an agent. It returns the flags to pass in addition
 	// to --name, --peers, --state and --api.
 	Flags func(name string) []string
@@ -457,6 +459,9 @@ func (f *Fleet) flags(name string) []string {
 	flags := []string{"--name", name, "--api", f.endpoints(name).String(), "--state", f.StateDir(name)}
 	if !f.cfg.NoPeers {
 		flags = append(flags, "--peers", strings.Join(peers, ","))
+	}
+	if f.cfg.TTL != 0 {
+		flags = append(flags, "--ttl", f.cfg.TTL.String())
 	}
 	if f.cfg.Flags != nil {
 		flags = append(flags, f.cfg.Flags(name)...)

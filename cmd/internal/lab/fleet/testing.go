@@ -20,7 +20,7 @@ const TestTTL = 3 * time.Second
 
 // NewForTest is like [New], but it closes the fleet when the test ends. Unless cfg.Program is set,
 // the agents are processes of the test binary; see [ProgramVariable]. If the test fails, the
-// agents' output is logged. The agents use [TestTTL], unless cfg.Flags or cfg.Env sets another.
+// agents' output is logged. The agents use [TestTTL], unless cfg sets another.
 // A plain "go test" skips the test; see [testsize.LeaveToCI].
 func NewForTest(t testing.TB, cfg Config) *Fleet {
 	t.Helper()
