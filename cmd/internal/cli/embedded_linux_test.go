@@ -22,32 +22,36 @@ import (
 
 const embeddedToken = "a-token-of-a-test-0123456789"
 
-// embedded is a cluster of three members and one client on real sockets, without any agent. The
-// API of n02 is mounted on a server of its program. The other nodes listen on loopback.
-type embedded struct {
-	*dmutextest.Cluster
+// startEmbeddedNodes starts three members and one client on real sockets, without any agent.
+func startEmbeddedNodes(t testing.TB, ttl time.Duration) *dmutextest.Cluster {
+	t.Helper()
+	return dmutextest.New(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
+		return dmutex.Config{LeaseTTL: ttl}
+	}})
+}
 
+// embeddedAPIs serves the HTTP API of each node of a cluster. The API of n02 is mounted on a server
+// of its program. The other nodes listen on loopback.
+type embeddedAPIs struct {
+	cluster   *dmutextest.Cluster
 	t         testing.TB
 	api       map[string]string
 	tokenFile string
 }
 
-func startEmbedded(t testing.TB, ttl time.Duration) *embedded {
+func serveAPIs(t testing.TB, cluster *dmutextest.Cluster) *embeddedAPIs {
 	t.Helper()
-	e := &embedded{t: t, api: map[string]string{}, tokenFile: filepath.Join(t.TempDir(), "token")}
+	e := &embeddedAPIs{cluster: cluster, t: t, api: map[string]string{}, tokenFile: filepath.Join(t.TempDir(), "token")}
 	e.must(os.WriteFile(e.tokenFile, []byte(embeddedToken), 0o600))
-	e.Cluster = dmutextest.New(t, dmutextest.Options{Clients: 1, Config: func(string) dmutex.Config {
-		return dmutex.Config{LeaseTTL: ttl}
-	}})
 	for _, name := range []string{"n01", "n03", "c01"} {
-		handler, err := dmutexhttp.NewHandler(e.Node(name), dmutexhttp.Options{})
+		handler, err := dmutexhttp.NewHandler(e.cluster.Node(name), dmutexhttp.Options{})
 		e.must(err)
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		e.must(err)
 		e.api[name] = listener.Addr().String()
 		go handler.Serve(listener)
 	}
-	handler, err := dmutexhttp.NewHandler(e.Node("n02"), dmutexhttp.Options{Tokens: []string{embeddedToken}})
+	handler, err := dmutexhttp.NewHandler(e.cluster.Node("n02"), dmutexhttp.Options{Tokens: []string{embeddedToken}})
 	e.must(err)
 	mounted := httptest.NewServer(handler)
 	t.Cleanup(mounted.Close)
@@ -55,7 +59,7 @@ func startEmbedded(t testing.TB, ttl time.Duration) *embedded {
 	return e
 }
 
-func (e *embedded) must(err error) {
+func (e *embeddedAPIs) must(err error) {
 	e.t.Helper()
 	if err != nil {
 		stall.Timing(e.t).Fatal(err)
@@ -63,7 +67,7 @@ func (e *embedded) must(err error) {
 }
 
 // launch starts a command against a node.
-func (e *embedded) launch(node, command string, args ...string) *process {
+func (e *embeddedAPIs) launch(node, command string, args ...string) *process {
 	e.t.Helper()
 	if node == "n02" {
 		args = append([]string{"--api-token-file", e.tokenFile}, args...)
@@ -75,7 +79,7 @@ func (e *embedded) launch(node, command string, args ...string) *process {
 var agentAdvice = regexp.MustCompile(`dmutex.agent|'s agent|start (the|an|its) agent`)
 
 // want runs a command, and checks its status and its output.
-func (e *embedded) want(node string, status int, text string, args ...string) {
+func (e *embeddedAPIs) want(node string, status int, text string, args ...string) {
 	e.t.Helper()
 	p := e.launch(node, args[0], args[1:]...)
 	p.want(status)
@@ -91,9 +95,9 @@ func (e *embedded) want(node string, status int, text string, args ...string) {
 
 // campaign makes a node compete for the lock a, and sends its name to leaders when a term begins. A
 // leader that hangs ignores the end of its term. Any other leader then stops competing.
-func (e *embedded) campaign(node string, leaders chan<- string, hangs bool) {
+func (e *embeddedAPIs) campaign(node string, leaders chan<- string, hangs bool) {
 	campaign, stop := context.WithCancel(e.t.Context())
-	go e.Node(node).Mutex("a").Lead(campaign, func(term context.Context, _ *dmutex.Lease) error {
+	go e.cluster.Node(node).Mutex("a").Lead(campaign, func(term context.Context, _ *dmutex.Lease) error {
 		defer stop()
 		leaders <- node
 		<-term.Done()
@@ -109,7 +113,7 @@ func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 	t.Parallel()
 	const hangs = true
 	stall.Try(t, func(t testing.TB) {
-		e, leaders := startEmbedded(t, testTTL), make(chan string, 4)
+		e, leaders := serveAPIs(t, startEmbeddedNodes(t, testTTL)), make(chan string, 4)
 		wantLeader := func(want string) {
 			t.Helper()
 			poll.Until(t, patience, want+" leads", func() bool { return len(leaders) > 0 })
@@ -147,7 +151,7 @@ func TestUnlockMovesTheLeaderOfEmbeddedMembers(t *testing.T) {
 func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		e := startEmbedded(t, testTTL)
+		e := serveAPIs(t, startEmbeddedNodes(t, testTTL))
 		for _, node := range []string{"n01", "n02"} {
 			e.want(node, 0, "", "init")
 			e.want(node, 0, "node "+node, "status")
@@ -160,8 +164,8 @@ func TestCommandsWorkAgainstAnEmbeddedNode(t *testing.T) {
 			e.want(node, 0, "shown", "lock", "shown", "--", "sh", "-c", `"$0" locks --api "$1"`, os.Args[0], e.api["n03"])
 			e.want(node, 0, "job-"+node, "events")
 		}
-		e.Kill("n03")
-		poll.Until(t, patience, "n03 is down", func() bool { return e.Node("n01").Status().Members[2].State == status.StateDown })
+		e.cluster.Kill("n03")
+		poll.Until(t, patience, "n03 is down", func() bool { return e.cluster.Node("n01").Status().Members[2].State == status.StateDown })
 		e.want("n01", 0, "on n03", "status")
 	})
 }
@@ -175,12 +179,12 @@ func TestCommandCleansUpWhileAnEmbeddedNodeCloses(t *testing.T) {
 		t.Run(node, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
-				e := startEmbedded(t, 6*time.Second)
+				e := serveAPIs(t, startEmbeddedNodes(t, 6*time.Second))
 				holder := e.launch(node, "lock", "a", "--", "sh", "-c", script, os.Args[0])
 				holder.wantLine("held")
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				e.must(e.Node(node).Close(ctx))
+				e.must(e.cluster.Node(node).Close(ctx))
 				holder.want(exitLost)
 				holder.wantMessage("shutting down")
 				e.want("n03", 0, "saved", "value", "a")

@@ -28,7 +28,7 @@ func TestWipedClusterDoesNotRepeatAJob(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", testTTL.String()} }})
+		f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(3), TTL: testTTL})
 		start := func() {
 			if err := f.StartMembers(t.Context()); err != nil {
 				t.Fatal(err)

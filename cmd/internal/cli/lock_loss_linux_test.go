@@ -15,6 +15,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
@@ -122,7 +123,7 @@ func TestLossMessageNamesTheCause(t *testing.T) {
 func TestLateRenewalStillCountsAsALoss(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		f := startMembers(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "3s"} }})
+		f := startMembers(t, fleet.Config{Members: fleet.Names(3), TTL: 3 * time.Second})
 		others := func(do func(name string) error) {
 			if err := errors.Join(do("n1"), do("n2")); err != nil {
 				t.Fatal(err)

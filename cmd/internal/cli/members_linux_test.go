@@ -3,11 +3,10 @@
 package cli
 
 import (
-	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
@@ -19,24 +18,29 @@ import (
 func TestMembersShowsTheClusterWideView(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		addrs := freeport.Addrs(t, 4)
+		nowhere := freeport.Addrs(t, 1)[0]
 		keys := testSecrets(t)
-		start := func(name, addrOfC string) (*process, string) {
-			peers := fmt.Sprintf("a=%s,b=%s,c=%s", addrs[0], addrs[1], addrOfC)
-			return startFounder(t, peers, "--name", name, "--keys", filepath.Dir(keys.MemberFile))
+		var f *fleet.Fleet
+		f = fleet.NewForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, TTL: testTTL, NoPeers: true, Flags: func(name string) []string {
+			peers := slices.Clone(f.Peers(name))
+			if name == "a" {
+				peers[2].Addr = nowhere // Nothing listens there, so only b can reach c.
+			}
+			return []string{"--peers", peersFlag(peers), "--keys", filepath.Dir(keys.MemberFile)}
+		}})
+		if err := f.StartAll(t.Context()); err != nil {
+			stall.Timing(t).Fatal(err)
 		}
-		_, api := start("a", addrs[3]) // Nothing listens there, so only b can reach c.
-		start("b", addrs[2])
-		c, _ := start("c", addrs[2])
+		api, addrOfC := f.API("a"), f.Peers("c")[2].Addr
 		awaitState := func(state string) {
-			row := regexp.MustCompile(`(?m)^c +\[x\] ` + state + ` +` + addrs[2] + ` .* ` + keys.Fingerprints[0] + `$`)
+			row := regexp.MustCompile(`(?m)^c +\[x\] ` + state + ` +` + addrOfC + ` .* ` + keys.Fingerprints[0] + `$`)
 			poll.Until(t, patience, "a row that matches "+row.String(), func() bool {
 				_, out, _ := run(t, "members", "--api", api)
 				return row.MatchString(out)
 			})
 		}
 		awaitState("unreachable from here")
-		c.signal(syscall.SIGKILL)
+		kill(t, f, "c")
 		awaitState(`down since \S+`)
 	})
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -70,7 +72,8 @@ func (b *buffer) String() string {
 	return b.text.String()
 }
 
-// process is a running dmutex program.
+// process is one running dmutex command, whose input and output the test controls. Start a cluster
+// with [startMembers] instead.
 type process struct {
 	t      testing.TB
 	cmd    *exec.Cmd
@@ -294,17 +297,26 @@ func stopped(t testing.TB, pid int) bool {
 	return err == nil && strings.Contains(string(text), "State:\tT")
 }
 
-// startMembers starts the agents of a cluster. They may not be ready yet.
+// startMembers starts the agents of a cluster, by default with testTTL. They log in JSON, and may not
+// be ready yet.
 func startMembers(t testing.TB, cfg fleet.Config) *fleet.Fleet {
 	t.Helper()
-	if cfg.Flags == nil {
-		cfg.Flags = func(string) []string { return []string{"--ttl", testTTL.String(), "--log-format", "json"} }
-	}
+	cfg.TTL = cmp.Or(cfg.TTL, testTTL)
+	cfg.Env = append(cfg.Env, "DMUTEX_LOG_FORMAT=json")
 	f := fleet.NewForTest(t, cfg)
 	if err := f.StartAll(t.Context()); err != nil {
 		stall.Timing(t).Fatal(err)
 	}
 	return f
+}
+
+// peersFlag returns the value of --peers for a list of members.
+func peersFlag(peers []dmutex.Peer) string {
+	var entries []string
+	for _, p := range peers {
+		entries = append(entries, p.Name+"="+p.Addr)
+	}
+	return strings.Join(entries, ",")
 }
 
 // kill sends SIGKILL to agents.
@@ -317,8 +329,8 @@ func kill(t testing.TB, f *fleet.Fleet, names ...string) {
 	}
 }
 
-// startFounder is like startAgent, for a member of a new cluster with these peers. It runs "dmutex
-// init" in the background.
+// startFounder is like startAgent, for the only running member of a new cluster with these peers. It
+// runs "dmutex init" in the background.
 func startFounder(t testing.TB, peers string, args ...string) (*process, string) {
 	t.Helper()
 	p, api := startAgent(t, append([]string{"--peers", peers, "--state", t.TempDir()}, args...)...)
@@ -326,7 +338,7 @@ func startFounder(t testing.TB, peers string, args ...string) (*process, string)
 	return p, api
 }
 
-// startAgent starts an agent and returns it with the address of its API.
+// startAgent runs the command "dmutex agent", and returns it with the address of its API.
 func startAgent(t testing.TB, args ...string) (*process, string) {
 	t.Helper()
 	args = append([]string{"agent", "--api", "127.0.0.1:0", "--ttl", testTTL.String(), "--log-format", "json"}, args...)

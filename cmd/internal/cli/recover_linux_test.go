@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
@@ -19,7 +20,7 @@ import (
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		f := startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Flags: func(string) []string { return []string{"--ttl", "1s"} }})
+		f := startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, TTL: time.Second})
 		awaitOutput(t, f.API("a"), "status", ", ready\n", true)
 		stateFile := filepath.Join(f.StateDir("a"), "state.json")
 		recover := func(want int, text string, more ...string) {

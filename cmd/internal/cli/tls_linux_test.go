@@ -11,69 +11,74 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
-	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
 
-// tlsCluster is a cluster of three agents with TLS.
-type tlsCluster struct {
-	t      testing.TB
-	dirs   map[string]string // the directory with the credentials of each member
-	peers  string
-	agents []*process
-	apis   []string
-}
+// keyDirs has the directory with the credentials of each of the members a, b and c.
+type keyDirs map[string]string
 
-// startTLSCluster starts the members a, b and c, after install has written their credentials.
-func startTLSCluster(t testing.TB, install func(c *tlsCluster)) *tlsCluster {
-	t.Helper()
-	addrs := freeport.Addrs(t, 3)
-	c := &tlsCluster{t: t, peers: fmt.Sprintf("a=%s,b=%s,c=%s", addrs[0], addrs[1], addrs[2])}
-	c.dirs = map[string]string{"a": t.TempDir(), "b": t.TempDir(), "c": t.TempDir()}
-	install(c)
-	for _, name := range []string{"a", "b", "c"} {
-		agent, api := startFounder(t, c.peers, "--name", name, "--keys", c.dirs[name])
-		c.agents, c.apis = append(c.agents, agent), append(c.apis, api)
-	}
-	return c
+func newKeyDirs(t testing.TB) keyDirs {
+	return keyDirs{"a": t.TempDir(), "b": t.TempDir(), "c": t.TempDir()}
 }
 
 // certify gives each member a new certificate from a CA, and makes it trust the given CAs.
-func (c *tlsCluster) certify(ca *testca.CA, trusted ...[]byte) {
-	for name, dir := range c.dirs {
+func (dirs keyDirs) certify(t testing.TB, ca *testca.CA, trusted ...[]byte) {
+	t.Helper()
+	for name, dir := range dirs {
 		ca.Write(dir, ca.Member("dmutex", name))
 	}
-	c.write("ca.crt", trusted...)
-}
-
-// hangUp sends SIGHUP to each agent, and waits until the agent logs a message.
-func (c *tlsCluster) hangUp(message string) {
-	c.t.Helper()
-	for i, a := range c.agents {
-		before := strings.Count(a.stderr.String(), message)
-		a.signal(syscall.SIGHUP)
-		poll.Until(c.t, patience, fmt.Sprintf("agent %d says %q", i, message), func() bool { return strings.Count(a.stderr.String(), message) > before })
-	}
+	dirs.write(t, "ca.crt", trusted...)
 }
 
 // write writes a file in the directory of each member.
-func (c *tlsCluster) write(name string, parts ...[]byte) {
-	c.t.Helper()
-	for _, dir := range c.dirs {
+func (dirs keyDirs) write(t testing.TB, name string, parts ...[]byte) {
+	t.Helper()
+	for _, dir := range dirs {
 		if err := os.WriteFile(filepath.Join(dir, name), bytes.Join(parts, nil), 0o600); err != nil {
-			c.t.Fatal(err)
+			t.Fatal(err)
 		}
 	}
 }
 
-// lockAll acquires a lock through each agent.
-func (c *tlsCluster) lockAll(when string) {
-	c.t.Helper()
-	for i, api := range c.apis {
-		p := launch(c.t, api, "lock", "other", "--wait", "20s", "--", "true")
-		c.t.Logf("%s: a lock through agent %d", when, i)
+// startWithKeys starts the members with their credentials. They log to the directory logs.
+func startWithKeys(t testing.TB, keys keyDirs, logs string) *fleet.Fleet {
+	t.Helper()
+	return startMembers(t, fleet.Config{
+		Members: []string{"a", "b", "c"},
+		Logs:    logs,
+		Flags:   func(name string) []string { return []string{"--keys", keys[name]} },
+	})
+}
+
+// hangUpAll sends SIGHUP to each agent, and waits until the agent logs a message.
+func hangUpAll(t testing.TB, f *fleet.Fleet, logs, message string) {
+	t.Helper()
+	for _, name := range f.Nodes() {
+		count := func() int {
+			log, _ := os.ReadFile(filepath.Join(logs, name+".log"))
+			return strings.Count(string(log), message)
+		}
+		before := count()
+		agent, err := f.Agent(name)
+		if err == nil {
+			err = agent.Signal(syscall.SIGHUP)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, patience, fmt.Sprintf("agent %s says %q", name, message), func() bool { return count() > before })
+	}
+}
+
+// lockAtAll acquires a lock through each agent.
+func lockAtAll(t testing.TB, f *fleet.Fleet, when string) {
+	t.Helper()
+	for _, name := range f.Nodes() {
+		p := launch(t, f.API(name), "lock", "other", "--wait", "20s", "--", "true")
+		t.Logf("%s: a lock through agent %s", when, name)
 		p.want(exitOK)
 	}
 }
@@ -83,23 +88,25 @@ func TestCertificatesRotateWhileALockIsHeld(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		old, next := testca.New(t), testca.New(t)
-		c := startTLSCluster(t, func(c *tlsCluster) { c.certify(old, old.PEM) })
-		holder := launch(t, c.apis[0], "lock", "held", "--", "sh", "-c", "echo in; read x; echo out")
+		keys, logs := newKeyDirs(t), t.TempDir()
+		keys.certify(t, old, old.PEM)
+		f := startWithKeys(t, keys, logs)
+		holder := launch(t, f.API("a"), "lock", "held", "--", "sh", "-c", "echo in; read x; echo out")
 		holder.wantLine("in")
-		c.lockAll("at first")
+		lockAtAll(t, f, "at first")
 
 		const reloaded = "reloaded the credentials"
-		c.certify(old, old.PEM, next.PEM)
-		c.hangUp(reloaded)
-		c.lockAll("with new certificates")
-		c.certify(next, old.PEM, next.PEM)
-		c.hangUp(reloaded)
-		c.write("ca.crt", next.PEM)
-		c.hangUp(reloaded)
-		c.lockAll("with another CA")
+		keys.certify(t, old, old.PEM, next.PEM)
+		hangUpAll(t, f, logs, reloaded)
+		lockAtAll(t, f, "with new certificates")
+		keys.certify(t, next, old.PEM, next.PEM)
+		hangUpAll(t, f, logs, reloaded)
+		keys.write(t, "ca.crt", next.PEM)
+		hangUpAll(t, f, logs, reloaded)
+		lockAtAll(t, f, "with another CA")
 
-		c.write("tls.key", next.Member("dmutex", "x").Key)
-		c.hangUp("cannot reload the credentials")
+		keys.write(t, "tls.key", next.Member("dmutex", "x").Key)
+		hangUpAll(t, f, logs, "cannot reload the credentials")
 		_, _ = fmt.Fprintln(holder.stdin) // If the holder has exited, wantLine reports why.
 		holder.wantLine("out")
 		holder.want(exitOK)
@@ -112,8 +119,11 @@ func TestOnlyAuthenticatedClientsAcquireLocks(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		made := testSecrets(t)
 		secret, _ := os.ReadFile(made.MemberFile)
-		c := startTLSCluster(t, func(c *tlsCluster) { c.write("secret", secret) })
-		_, api := startAgent(t, "--keys", filepath.Dir(made.ClientFile), "--name", "ops", "--peers", c.peers)
+		keys := newKeyDirs(t)
+		keys.write(t, "secret", secret)
+		f := startWithKeys(t, keys, t.TempDir())
+		peers := peersFlag(f.Peers("a"))
+		_, api := startAgent(t, "--keys", filepath.Dir(made.ClientFile), "--name", "ops", "--peers", peers)
 		launch(t, api, "lock", "nightly", "--", "true").want(exitOK)
 
 		ca := testca.New(t)
@@ -122,12 +132,12 @@ func TestOnlyAuthenticatedClientsAcquireLocks(t *testing.T) {
 			"another secret": {"--keys", filepath.Dir(testSecrets(t).ClientFile)},
 			"a certificate":  {"--keys", ca.Write(t.TempDir(), ca.Client("dmutex", ""))},
 		} {
-			_, api := startAgent(t, append(flags, "--name", "outsider", "--peers", c.peers)...)
+			_, api := startAgent(t, append(flags, "--name", "outsider", "--peers", peers)...)
 			p := launch(t, api, "lock", "nightly", "--wait", "1s", "--", "true")
 			if status := p.status(); status != exitUnavailable {
 				t.Errorf("%s: status %d, want %d; it wrote: %s", name, status, exitUnavailable, p.stderr.String())
 			}
 		}
-		c.lockAll("with unauthenticated peers")
+		lockAtAll(t, f, "with unauthenticated peers")
 	})
 }
