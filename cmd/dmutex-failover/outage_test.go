@@ -11,14 +11,14 @@ import (
 func fourServers() service { return service{Addresses: servers(1, 2, 3, 4)} }
 
 func TestTheRecordIsUnchangedWhenAllServersFail(t *testing.T) {
-	withService(t, testConfig(), fourServers(), func(h *harness) {
-		h.failAll(1, 2, 3, 4)
-		h.expectWrites(30*time.Second, "")
-		if got := h.decisions("kept"); got < 5 {
-			h.t.Errorf("the sites logged %v warnings, want at least one from each of the 5 sites", got)
+	withService(t, testConfig(), fourServers(), func(fake *fakeService) {
+		fake.failAll(1, 2, 3, 4)
+		fake.expectWrites(30*time.Second, "")
+		if got := fake.decisions("kept"); got < 5 {
+			fake.t.Errorf("the sites logged %v warnings, want at least one from each of the 5 sites", got)
 		}
-		h.restore(1, 2, 3, 4)
-		h.expectWrites(time.Minute, "")
+		fake.restore(1, 2, 3, 4)
+		fake.expectWrites(time.Minute, "")
 	})
 }
 
@@ -34,10 +34,10 @@ func TestTheRecordIsUnchangedWhenAnOutageIsDetectedAtDifferentTimes(t *testing.T
 		t.Run(name, func(t *testing.T) {
 			cfg := testConfig()
 			cfg.Failures, cfg.Timeout = tt.failures, 5*time.Second
-			withService(t, cfg, fourServers(), func(h *harness) {
-				h.delay(tt.latency, 2, 3, 4)
-				h.failAll(1, 2, 3, 4)
-				h.expectWrites(time.Minute, "")
+			withService(t, cfg, fourServers(), func(fake *fakeService) {
+				fake.delay(tt.latency, 2, 3, 4)
+				fake.failAll(1, 2, 3, 4)
+				fake.expectWrites(time.Minute, "")
 			})
 		})
 	}
@@ -47,52 +47,52 @@ func TestTheRecordIsUnchangedWhenAnOutageIsDetectedAtDifferentTimes(t *testing.T
 func TestTheRecordIsUnchangedWhenRecoveryIsDetectedAtDifferentTimes(t *testing.T) {
 	cfg := testConfig()
 	cfg.Successes, cfg.Timeout = 1, 5*time.Second
-	withService(t, cfg, fourServers(), func(h *harness) {
-		h.delay(3*time.Second, 2, 3, 4)
-		h.failAll(1, 2, 3, 4)
-		h.expectWrites(time.Minute, "")
-		h.restore(1, 2, 3, 4)
-		h.expectWrites(time.Minute, "")
+	withService(t, cfg, fourServers(), func(fake *fakeService) {
+		fake.delay(3*time.Second, 2, 3, 4)
+		fake.failAll(1, 2, 3, 4)
+		fake.expectWrites(time.Minute, "")
+		fake.restore(1, 2, 3, 4)
+		fake.expectWrites(time.Minute, "")
 	})
 }
 
 func TestOnlyAServerThatStaysDownAfterAnOutageIsRemoved(t *testing.T) {
-	withService(t, testConfig(), fourServers(), func(h *harness) {
-		h.failAll(1, 2, 3, 4)
-		h.expectWrites(time.Minute, "")
+	withService(t, testConfig(), fourServers(), func(fake *fakeService) {
+		fake.failAll(1, 2, 3, 4)
+		fake.expectWrites(time.Minute, "")
 		for _, n := range []byte{1, 2, 3} {
-			h.restore(n)
-			h.expectWrites(time.Second, "")
+			fake.restore(n)
+			fake.expectWrites(time.Second, "")
 		}
-		h.expectWrites(time.Minute, "remove 4")
-		h.restore(4)
-		h.expectWrites(time.Minute, "add 4")
+		fake.expectWrites(time.Minute, "remove 4")
+		fake.restore(4)
+		fake.expectWrites(time.Minute, "add 4")
 	})
 }
 
 func TestRemovalRequiresAgreementThatAnotherAddressIsUp(t *testing.T) {
-	withTwoServers(t, testConfig(), func(h *harness) {
-		h.Kill("n05")
-		h.fail(2, 2) // Two sites vote down, and two sites vote up.
-		h.failAll(1)
-		h.expectWrites(time.Minute, "")
-		h.fail(2, 1)
-		h.expectWrites(time.Minute, "remove 1")
+	withTwoServers(t, testConfig(), func(fake *fakeService) {
+		fake.cluster.Kill("n05")
+		fake.fail(2, 2) // Two sites vote down, and two sites vote up.
+		fake.failAll(1)
+		fake.expectWrites(time.Minute, "")
+		fake.fail(2, 1)
+		fake.expectWrites(time.Minute, "remove 1")
 	})
 }
 
 func TestAnUncheckedAddressDoesNotAllowARemoval(t *testing.T) {
-	withService(t, testConfig(), service{Addresses: servers(1)}, func(h *harness) {
-		h.locked(func() { h.addrs = servers(1, 9) })
-		h.failAll(1)
-		h.expectWrites(time.Minute, "")
+	withService(t, testConfig(), service{Addresses: servers(1)}, func(fake *fakeService) {
+		fake.locked(func() { fake.addrs = servers(1, 9) })
+		fake.failAll(1)
+		fake.expectWrites(time.Minute, "")
 	})
 }
 
 func TestSitesWithoutFileDescriptorsDoNotRemoveAnAddress(t *testing.T) {
-	withTwoServers(t, testConfig(), func(h *harness) {
-		h.locked(func() { h.failure = dialError("socket", syscall.EMFILE) })
-		h.failAll(1)
-		h.expectWrites(time.Minute, "")
+	withTwoServers(t, testConfig(), func(fake *fakeService) {
+		fake.locked(func() { fake.failure = dialError("socket", syscall.EMFILE) })
+		fake.failAll(1)
+		fake.expectWrites(time.Minute, "")
 	})
 }

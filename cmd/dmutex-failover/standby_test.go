@@ -12,49 +12,49 @@ func primaryAndStandby() service { return service{Addresses: servers(1), Standby
 // The order of the writes shows that the record is never empty.
 func TestAStandbyIsPublishedOnlyWhileNoPrimaryIsUp(t *testing.T) {
 	s := service{Addresses: servers(1, 2), Standby: servers(8, 9)}
-	withService(t, testConfig(), s, func(h *harness) {
-		h.expectWrites(time.Minute, "")
-		h.failAll(1)
-		h.expectWrites(time.Minute, "remove 1")
-		h.failAll(2)
-		h.expectWrites(time.Minute, "add 8, remove 2, add 9")
-		h.restore(1)
-		h.expectWrites(time.Minute, "add 1, remove 8, remove 9")
+	withService(t, testConfig(), s, func(fake *fakeService) {
+		fake.expectWrites(time.Minute, "")
+		fake.failAll(1)
+		fake.expectWrites(time.Minute, "remove 1")
+		fake.failAll(2)
+		fake.expectWrites(time.Minute, "add 8, remove 2, add 9")
+		fake.restore(1)
+		fake.expectWrites(time.Minute, "add 1, remove 8, remove 9")
 	})
 }
 
 func TestOnlyAStandbyThatIsUpIsPublished(t *testing.T) {
 	s := service{Addresses: servers(1), Standby: servers(8, 9)}
-	withService(t, testConfig(), s, func(h *harness) {
-		h.failAll(1, 8, 9)
-		h.expectWrites(time.Minute, "")
-		h.restore(9)
-		h.expectWrites(time.Minute, "add 9, remove 1")
-		h.failAll(9)
-		h.expectWrites(time.Minute, "")
-		h.restore(8)
-		h.expectWrites(time.Minute, "add 8, remove 9")
+	withService(t, testConfig(), s, func(fake *fakeService) {
+		fake.failAll(1, 8, 9)
+		fake.expectWrites(time.Minute, "")
+		fake.restore(9)
+		fake.expectWrites(time.Minute, "add 9, remove 1")
+		fake.failAll(9)
+		fake.expectWrites(time.Minute, "")
+		fake.restore(8)
+		fake.expectWrites(time.Minute, "add 8, remove 9")
 	})
 }
 
 func TestAStandbyIsNotPublishedWhileTheSitesDisagreeAboutAPrimary(t *testing.T) {
-	withService(t, testConfig(), primaryAndStandby(), func(h *harness) {
-		h.Kill("n05")
-		h.fail(1, 2) // Two sites vote down, and two sites vote up.
-		h.expectWrites(time.Minute, "")
-		h.fail(1, 3)
-		h.expectWrites(time.Minute, "add 8, remove 1")
-		h.fail(1, 2)
-		h.expectWrites(time.Minute, "")
-		h.fail(1, 1)
-		h.expectWrites(time.Minute, "add 1, remove 8")
+	withService(t, testConfig(), primaryAndStandby(), func(fake *fakeService) {
+		fake.cluster.Kill("n05")
+		fake.fail(1, 2) // Two sites vote down, and two sites vote up.
+		fake.expectWrites(time.Minute, "")
+		fake.fail(1, 3)
+		fake.expectWrites(time.Minute, "add 8, remove 1")
+		fake.fail(1, 2)
+		fake.expectWrites(time.Minute, "")
+		fake.fail(1, 1)
+		fake.expectWrites(time.Minute, "add 1, remove 8")
 	})
 }
 
 func TestAStandbyThatWasAddedByHandIsWithdrawn(t *testing.T) {
-	withService(t, testConfig(), primaryAndStandby(), func(h *harness) {
-		h.locked(func() { h.addrs = servers(1, 8) })
-		h.expectWrites(2*time.Minute, "remove 8")
+	withService(t, testConfig(), primaryAndStandby(), func(fake *fakeService) {
+		fake.locked(func() { fake.addrs = servers(1, 8) })
+		fake.expectWrites(2*time.Minute, "remove 8")
 	})
 }
 
@@ -62,25 +62,25 @@ func TestAStandbyThatWasAddedByHandIsWithdrawn(t *testing.T) {
 func TestAStandbyIsNotPublishedWhenItsRecoveryIsDetectedFirst(t *testing.T) {
 	cfg := testConfig()
 	cfg.Successes, cfg.Timeout = 1, 5*time.Second
-	withService(t, cfg, primaryAndStandby(), func(h *harness) {
-		h.delay(4*time.Second, 1)
-		h.failAll(1, 8)
-		h.expectWrites(time.Minute, "")
-		h.restore(1, 8)
-		h.expectWrites(time.Minute, "")
+	withService(t, cfg, primaryAndStandby(), func(fake *fakeService) {
+		fake.delay(4*time.Second, 1)
+		fake.failAll(1, 8)
+		fake.expectWrites(time.Minute, "")
+		fake.restore(1, 8)
+		fake.expectWrites(time.Minute, "")
 	})
 }
 
 func TestAStandbyStaysWhenThePrimaryFailsDuringFailback(t *testing.T) {
 	cfg := testConfig()
 	cfg.Timeout = 5 * time.Second
-	withService(t, cfg, primaryAndStandby(), func(h *harness) {
-		h.failAll(1)
-		h.expectWrites(time.Minute, "add 8, remove 1")
-		h.locked(func() { h.writeDelay = 2 * time.Second })
-		h.restore(1)
-		h.expectWrites(4*time.Second, "") // A site is now adding the primary.
-		h.delay(time.Hour, 1)             // The up votes stand until the checks time out.
-		h.expectWrites(time.Minute, "add 1, remove 1")
+	withService(t, cfg, primaryAndStandby(), func(fake *fakeService) {
+		fake.failAll(1)
+		fake.expectWrites(time.Minute, "add 8, remove 1")
+		fake.locked(func() { fake.writeDelay = 2 * time.Second })
+		fake.restore(1)
+		fake.expectWrites(4*time.Second, "") // A site is now adding the primary.
+		fake.delay(time.Hour, 1)             // The up votes stand until the checks time out.
+		fake.expectWrites(time.Minute, "add 1, remove 1")
 	})
 }

@@ -19,11 +19,12 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// harness runs five sites that monitor one service in virtual time. The sites are 40 ms apart.
-type harness struct {
-	*dmutextest.Cluster
-	t     *testing.T
-	sites []*site
+// fakeService is a service with its servers and its DNS record, which a site on each node of a
+// cluster monitors.
+type fakeService struct {
+	cluster *dmutextest.Cluster
+	t       *testing.T
+	sites   []*site
 
 	mu           sync.Mutex
 	failingSites map[netip.Addr][]string      // The sites at which each server fails its check.
@@ -48,34 +49,40 @@ func servers(numbers ...byte) (addrs []netip.Addr) {
 }
 
 // withTwoServers runs test with a service that consists of the servers 1 and 2.
-func withTwoServers(t *testing.T, cfg config, test func(h *harness)) {
+func withTwoServers(t *testing.T, cfg config, test func(fake *fakeService)) {
 	t.Helper()
 	withService(t, cfg, service{Addresses: servers(1, 2)}, test)
 }
 
-// withService runs test after the sites have watched s for ten seconds. All servers are up at
-// first, and the record contains s.Addresses.
-func withService(t *testing.T, cfg config, s service, test func(h *harness)) {
+// withService runs test in virtual time, after five sites have monitored s for ten seconds. The
+// sites are 40 ms apart. All servers are up at first, and the record contains s.Addresses.
+func withService(t *testing.T, cfg config, s service, test func(fake *fakeService)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		h := &harness{t: t, failingSites: map[netip.Addr][]string{}, addrs: slices.Clone(s.Addresses)}
-		h.latency = map[netip.Addr]time.Duration{}
-		h.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
-		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.Config{} }})
-		h.SetLink(dmutextest.Link{Delay: 40 * time.Millisecond})
-		var wg sync.WaitGroup
-		t.Cleanup(wg.Wait)
-		for _, name := range h.Names() {
-			siteConfig, www, backend := cfg, s, fakeBackend{h, name}
-			www.Name, www.check, www.record = "www", backend.check, backend
-			siteConfig.Services = []*service{&www}
-			st := newSite(&siteConfig, h.Node(name), slog.New(slog.NewTextHandler(t.Output(), nil)))
-			h.sites = append(h.sites, st)
-			wg.Go(func() { st.run(t.Context()) })
-		}
+		cluster := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.Config{} }})
+		cluster.SetLink(dmutextest.Link{Delay: 40 * time.Millisecond})
+		fake := monitorFakeService(t, cluster, cfg, s)
 		time.Sleep(10*time.Second + time.Millisecond) // Begin just after a check, which is the worst case.
-		test(h)
+		test(fake)
 	})
+}
+
+// monitorFakeService runs a site on each node until the test ends.
+func monitorFakeService(t *testing.T, cluster *dmutextest.Cluster, cfg config, s service) *fakeService {
+	fake := &fakeService{cluster: cluster, t: t, failingSites: map[netip.Addr][]string{}, addrs: slices.Clone(s.Addresses)}
+	fake.latency = map[netip.Addr]time.Duration{}
+	fake.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for _, name := range cluster.Names() {
+		siteConfig, www, backend := cfg, s, fakeBackend{fake, name}
+		www.Name, www.check, www.record = "www", backend.check, backend
+		siteConfig.Services = []*service{&www}
+		st := newSite(&siteConfig, cluster.Node(name), slog.New(slog.NewTextHandler(t.Output(), nil)))
+		fake.sites = append(fake.sites, st)
+		wg.Go(func() { st.run(t.Context()) })
+	}
+	return fake
 }
 
 func testConfig() config {
@@ -83,62 +90,62 @@ func testConfig() config {
 }
 
 // locked calls f while it holds the mutex.
-func (h *harness) locked(f func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (fake *fakeService) locked(f func()) {
+	fake.mu.Lock()
+	defer fake.mu.Unlock()
 	f()
 }
 
 // fail makes server n fail its check at the given number of sites, and pass it at the other sites.
-func (h *harness) fail(n byte, sites int) {
-	h.locked(func() { h.failingSites[server(n)] = h.Names()[:sites] })
+func (fake *fakeService) fail(n byte, sites int) {
+	fake.locked(func() { fake.failingSites[server(n)] = fake.cluster.Names()[:sites] })
 }
 
 // failAll makes the checks of the given servers fail at all sites.
-func (h *harness) failAll(numbers ...byte) {
+func (fake *fakeService) failAll(numbers ...byte) {
 	for _, n := range numbers {
-		h.fail(n, len(h.Names()))
+		fake.fail(n, len(fake.cluster.Names()))
 	}
 }
 
 // restore makes the checks of the given servers succeed at all sites.
-func (h *harness) restore(numbers ...byte) {
+func (fake *fakeService) restore(numbers ...byte) {
 	for _, n := range numbers {
-		h.fail(n, 0)
+		fake.fail(n, 0)
 	}
 }
 
 // delay makes each check of the given servers report its result after latency.
-func (h *harness) delay(latency time.Duration, numbers ...byte) {
+func (fake *fakeService) delay(latency time.Duration, numbers ...byte) {
 	for _, n := range numbers {
-		h.locked(func() { h.latency[server(n)] = latency })
+		fake.locked(func() { fake.latency[server(n)] = latency })
 	}
 }
 
 // expectWrites advances the time, and checks the writes that have happened since its previous call.
-func (h *harness) expectWrites(after time.Duration, writes string) {
-	h.t.Helper()
+func (fake *fakeService) expectWrites(after time.Duration, writes string) {
+	fake.t.Helper()
 	time.Sleep(after)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if got := strings.Join(h.writes, ", "); got != writes {
-		h.t.Errorf("after %v the writes are %q, want %q", after, got, writes)
+	fake.mu.Lock()
+	defer fake.mu.Unlock()
+	if got := strings.Join(fake.writes, ", "); got != writes {
+		fake.t.Errorf("after %v the writes are %q, want %q", after, got, writes)
 	}
-	h.writes = nil
+	fake.writes = nil
 }
 
 // stallWriter makes server 1 fail, and returns the site whose write then blocks.
-func (h *harness) stallWriter() (writer string) {
-	h.locked(func() { h.writeDelay = time.Hour })
-	h.fail(1, 5)
-	h.expectWrites(5*time.Second, "")
-	h.locked(func() { writer, h.writeDelay = h.writer, 0 })
+func (fake *fakeService) stallWriter() (writer string) {
+	fake.locked(func() { fake.writeDelay = time.Hour })
+	fake.fail(1, 5)
+	fake.expectWrites(5*time.Second, "")
+	fake.locked(func() { writer, fake.writeDelay = fake.writer, 0 })
 	return writer
 }
 
 // decisions returns how often all sites together have made a decision.
-func (h *harness) decisions(decision string) (sum float64) {
-	for _, st := range h.sites {
+func (fake *fakeService) decisions(decision string) (sum float64) {
+	for _, st := range fake.sites {
 		sum += testutil.ToFloat64(st.metrics.decisions.WithLabelValues("www", decision))
 	}
 	return sum
@@ -146,7 +153,7 @@ func (h *harness) decisions(decision string) (sum float64) {
 
 // fakeBackend simulates the servers and the record from the point of view of one site.
 type fakeBackend struct {
-	*harness
+	*fakeService
 	name string
 }
 
