@@ -15,7 +15,7 @@ import (
 
 var depth = flag.Int("depth", 2, "the number of disturbances in each order of events")
 
-// explorer visits every world that can be reached with a limited number of disturbances.
+// explorer visits every snapshot that can be reached with a limited number of disturbances.
 type explorer struct {
 	catalog
 
@@ -23,12 +23,12 @@ type explorer struct {
 
 	ordinary, disturbances []move
 
-	seed    maphash.Seed
-	visited map[uint64]struct{}
-	trace   []step
-	worlds  [256]world // The world after each step of the trace.
-	failure string
-	states  uint8 // One bit for each state that the guard has reached.
+	seed      maphash.Seed
+	visited   map[uint64]struct{}
+	trace     []step
+	snapshots [256]snapshot // The snapshot after each step of the trace.
+	failure   string
+	states    uint8 // One bit for each state that the guard has reached.
 }
 
 type step struct {
@@ -36,7 +36,7 @@ type step struct {
 	name string
 }
 
-// newExplorer returns an explorer in whose worlds the given signal asks the command to stop.
+// newExplorer returns an explorer in whose snapshots the given signal asks the command to stop.
 func newExplorer(request syscall.Signal) *explorer {
 	x := &explorer{seed: maphash.MakeSeed(), visited: make(map[uint64]struct{})}
 	x.ordinary = x.ordinaryMoves()
@@ -56,7 +56,7 @@ func (x *explorer) require(holds bool, violation string) {
 	x.failure = strings.Join(lines, "\n")
 }
 
-func (x *explorer) visit(w *world) {
+func (x *explorer) visit(w *snapshot) {
 	key := maphash.Comparable(x.seed, *w)
 	if _, seen := x.visited[key]; seen || x.failure != "" {
 		return
@@ -74,11 +74,11 @@ func (x *explorer) visit(w *world) {
 	}
 }
 
-func (x *explorer) try(w *world, m move, cost int) {
+func (x *explorer) try(w *snapshot, m move, cost int) {
 	if !m.possible(w) {
 		return
 	}
-	next := &x.worlds[len(x.trace)]
+	next := &x.snapshots[len(x.trace)]
 	*next = *w
 	next.budget -= cost
 	x.trace = append(x.trace, step{w.now, m.name})
@@ -91,8 +91,8 @@ func (x *explorer) try(w *world, m move, cost int) {
 	x.trace = x.trace[:len(x.trace)-1]
 }
 
-// normalize discards what no longer matters, so that more worlds are equal.
-func (w *world) normalize() {
+// normalize discards what no longer matters, so that more snapshots are equal.
+func (w *snapshot) normalize() {
 	if w.spec.delayed {
 		w.spec.terminateAt = Never
 		w.spec.killAt = Never
@@ -131,17 +131,20 @@ func explore(t *testing.T, p platform, request, stopSignal syscall.Signal, depth
 	x.stopSignal = stopSignal
 	for budget := range depth + 1 { // This finds a short trace first.
 		for _, limit := range []time.Duration{0, limit} {
-			worlds := []world{x.newWorld(p, true, limit, budget), x.newWorld(p, false, limit, max(0, budget-1))}
-			for i := range worlds {
-				if x.visit(&worlds[i]); x.failure != "" {
+			snapshots := []snapshot{
+				x.newSnapshot(p, snapshotOptions{forks: true, limit: limit, budget: budget}),
+				x.newSnapshot(p, snapshotOptions{limit: limit, budget: max(0, budget-1)}),
+			}
+			for i := range snapshots {
+				if x.visit(&snapshots[i]); x.failure != "" {
 					t.Fatalf("with the signal %d, the stop signal %d, a limit of %v, and descendants %v: %s\n"+
 						"replay: go test -tags slow ./cmd/internal/supervise/runner/machine -run %s -depth %d",
-						request, stopSignal, limit, worlds[i].forks, x.failure, t.Name(), budget)
+						request, stopSignal, limit, snapshots[i].forks, x.failure, t.Name(), budget)
 				}
 			}
 		}
 	}
-	t.Logf("signal %d: %d worlds", request, len(x.visited))
+	t.Logf("signal %d: %d snapshots", request, len(x.visited))
 	if p != windows && x.states != 1<<(Done+1)-1 {
 		t.Errorf("the guard has reached only the states %08b", x.states)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// spec is what the documentation promises after the events so far. It follows the world and not
+// spec is what the documentation promises after the events so far. It follows the events and not
 // the machines, so that it does not repeat their mistakes.
 type spec struct {
 	limit       time.Duration
@@ -43,7 +43,7 @@ func (s *spec) expect(cause Cause, terminateAt, killAt time.Duration) {
 }
 
 // onTime records the causes that the clock permits.
-func (s *spec) onTime(w *world) {
+func (s *spec) onTime(w *snapshot) {
 	if w.now >= leaseTime-2*grace { // A paused process may have missed the renewals.
 		s.causes |= 1 << LeaseEnded
 	}
@@ -53,7 +53,7 @@ func (s *spec) onTime(w *world) {
 }
 
 // expire records the termination that the clock requires.
-func (s *spec) expire(w *world) {
+func (s *spec) expire(w *snapshot) {
 	switch {
 	case s.terminating, s.delayed:
 	case w.now >= s.limit:
@@ -63,13 +63,13 @@ func (s *spec) expire(w *world) {
 	}
 }
 
-func (s *spec) onStop(w *world, terminateAt time.Duration) {
+func (s *spec) onStop(w *snapshot, terminateAt time.Duration) {
 	mustEnd := s.mustEnd
 	s.expect(Requested, terminateAt, w.now+Spread+stopTimeout)
 	s.mustEnd = mustEnd || s.reaches(w)
 }
 
-func (s *spec) onSignal(w *world, sig syscall.Signal) {
+func (s *spec) onSignal(w *snapshot, sig syscall.Signal) {
 	if sig == syscall.SIGALRM {
 		return
 	}
@@ -85,11 +85,11 @@ func (s *spec) onSignal(w *world, sig syscall.Signal) {
 }
 
 // reaches reports whether a request to stop comes early enough to apply to the descendants.
-func (s *spec) reaches(w *world) bool {
+func (s *spec) reaches(w *snapshot) bool {
 	return s.exitedAt == Never || w.now < s.exitedAt+Spread
 }
 
-func (s *spec) onExit(w *world, ending Ending) {
+func (s *spec) onExit(w *snapshot, ending Ending) {
 	switch {
 	case s.terminating:
 		s.terminateAt = min(s.terminateAt, w.now+Spread)
@@ -100,7 +100,7 @@ func (s *spec) onExit(w *world, ending Ending) {
 }
 
 // restAt returns the latest time for SIGTERM to the processes that the stop signal has spared.
-func (s *spec) restAt(w *world) time.Duration {
+func (s *spec) restAt(w *snapshot) time.Duration {
 	if !s.spared {
 		return Never
 	}
@@ -108,7 +108,7 @@ func (s *spec) restAt(w *world) time.Duration {
 }
 
 // checkKill checks that SIGKILL does not come early.
-func (x *explorer) checkKill(w *world) {
+func (x *explorer) checkKill(w *snapshot) {
 	s := &w.spec
 	s.hit = s.hit || w.processes[leader] != absent
 	due := w.now >= min(s.killAt, w.deadline-grace)
@@ -116,7 +116,7 @@ func (x *explorer) checkKill(w *world) {
 	x.require(s.causes != 0 || s.mustEnd || s.interrupted, "SIGKILL has no reason")
 }
 
-func (x *explorer) checkGuardAction(w *world, a Action) {
+func (x *explorer) checkGuardAction(w *snapshot, a Action) {
 	s := &w.spec
 	switch a.Kind {
 	case Execute:
@@ -151,7 +151,7 @@ func (x *explorer) checkGuardAction(w *world, a Action) {
 
 // checkGuardStep checks what the guard passes on. Each signal to the supervisor reaches the
 // command, and no other signal does. A suspended job stays stopped while it has nothing to do.
-func (x *explorer) checkGuardStep(w *world, before State, events []Event, actions []Action) {
+func (x *explorer) checkGuardStep(w *snapshot, before State, events []Event, actions []Action) {
 	takes := func(kind ActionKind) bool {
 		return slices.ContainsFunc(actions, func(a Action) bool { return a.Kind == kind })
 	}
@@ -179,7 +179,7 @@ func (x *explorer) checkGuardStep(w *world, before State, events []Event, action
 
 // checkReloads checks that a reload never reaches the process that waits to execute a server, and
 // that each later reload is passed on.
-func (x *explorer) checkReloads(w *world, before Status, events []Event, actions []Action) {
+func (x *explorer) checkReloads(w *snapshot, before Status, events []Event, actions []Action) {
 	reload := Event{Kind: Signal, Signal: syscall.SIGHUP}
 	if x.stopSignal == 0 || !slices.Contains(events, reload) || w.supervisor.Status().State >= Killing {
 		return
@@ -189,7 +189,7 @@ func (x *explorer) checkReloads(w *world, before Status, events []Event, actions
 	x.require(!before.Started || passed, "a reload is lost")
 }
 
-func (x *explorer) checkSupervisorAction(w *world, a Action) {
+func (x *explorer) checkSupervisorAction(w *snapshot, a Action) {
 	switch {
 	case a.Kind == Finish:
 		x.checkRelease(w)
@@ -207,7 +207,7 @@ func (x *explorer) checkSupervisorAction(w *world, a Action) {
 
 // checkRelease checks the main rule: after any request to stop, all processes of the command end
 // before the release. It also checks the result.
-func (x *explorer) checkRelease(w *world) {
+func (x *explorer) checkRelease(w *snapshot) {
 	s := &w.spec
 	result := w.supervisor.Status()
 	own := result.Cause == NoCause || result.Cause == Leftovers
@@ -225,8 +225,8 @@ func (x *explorer) checkRelease(w *world) {
 	x.require(own || !finishedFirst || s.delayed || s.causes&(1<<Overdue|1<<LeaseEnded) != 0, "a successful command counts as terminated")
 }
 
-// checkAtRest checks a world in which neither machine has anything to do before time passes.
-func (x *explorer) checkAtRest(w *world) {
+// checkAtRest checks a snapshot in which neither machine has anything to do before time passes.
+func (x *explorer) checkAtRest(w *snapshot) {
 	s := &w.spec
 	s.expire(w)
 	detached := w.parent.life == absent && w.guard.State() == Detached
@@ -257,7 +257,7 @@ func (x *explorer) checkAtRest(w *world) {
 
 // checkPlatforms checks the rows of the table of platforms, and the dead man's switch. The next
 // holder can start at the deadline, and SIGKILL is promised one grace period earlier.
-func (x *explorer) checkPlatforms(w *world) {
+func (x *explorer) checkPlatforms(w *snapshot) {
 	s := &w.spec
 	wasSuspended := s.continuedAt != Never || w.guard.State() == Suspended
 	switchBy := w.deadline - grace
@@ -277,7 +277,7 @@ func (x *explorer) checkPlatforms(w *world) {
 }
 
 // checkSuspension checks that a suspended job is watched, and that a resumed one runs.
-func (x *explorer) checkSuspension(w *world) {
+func (x *explorer) checkSuspension(w *snapshot) {
 	bothRun := w.holder.life == alive && w.parent.life == alive
 	x.require(!bothRun || w.processes[leader] != stopped || w.guard.State() == Terminating, "the command stays suspended")
 	if !w.suspended || w.guard.State() != Suspended || w.parent.life != alive {

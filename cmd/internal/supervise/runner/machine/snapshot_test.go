@@ -43,7 +43,7 @@ const (
 	outsider // It has left the group.
 )
 
-// queue holds events as their indexes in a catalog, so that a world is comparable.
+// queue holds events as their indexes in a catalog, so that a snapshot is comparable.
 type queue string
 
 // catalog numbers the events that have occurred.
@@ -77,9 +77,9 @@ func (h *host) isDue(now time.Duration) bool {
 	return h.life == alive && (h.inbox != "" || now >= h.timer)
 }
 
-// world is a command with its lease, its supervisor, its guard and the kernel. It plays the part
-// of the platform files. Steps take no time, so a slow process is one that is paused.
-type world struct {
+// snapshot is the state of a command with its lease, its supervisor, its guard and the kernel. It
+// plays the part of the platform files. Steps take no time, so a slow process is a paused one.
+type snapshot struct {
 	platform      platform
 	now, deadline time.Duration
 	supervisor    Supervisor
@@ -107,25 +107,32 @@ type world struct {
 	spec   spec
 }
 
-func (x *explorer) newWorld(p platform, forks bool, limit time.Duration, budget int) world {
-	terms := Terms{Grace: grace, StopTimeout: stopTimeout, StopSignal: x.stopSignal, Limit: limit, Deadline: leaseTime}
-	w := world{
-		platform: p, deadline: leaseTime, supervisor: NewSupervisor(terms), forks: forks, budget: budget,
+// snapshotOptions describes the start of a search.
+type snapshotOptions struct {
+	forks  bool
+	limit  time.Duration
+	budget int
+}
+
+func (x *explorer) newSnapshot(p platform, options snapshotOptions) snapshot {
+	terms := Terms{Grace: grace, StopTimeout: stopTimeout, StopSignal: x.stopSignal, Limit: options.limit, Deadline: leaseTime}
+	w := snapshot{
+		platform: p, deadline: leaseTime, supervisor: NewSupervisor(terms), forks: options.forks, budget: options.budget,
 		holder: host{life: alive}, parent: host{life: alive}, processes: [3]life{leader: alive},
-		killedAt: Never, spec: newSpec(limit),
+		killedAt: Never, spec: newSpec(options.limit),
 	}
 	w.guard, w.switchAt = NewGuard(terms)
 	return w
 }
 
-func (w *world) isEmpty() bool { return w.processes == [3]life{} }
+func (w *snapshot) isEmpty() bool { return w.processes == [3]life{} }
 
-func (w *world) runs(processes ...int) bool {
+func (w *snapshot) runs(processes ...int) bool {
 	return w.executed && slices.ContainsFunc(processes, func(p int) bool { return w.processes[p] == alive })
 }
 
 // onTick rounds the time of a timer to a later tick.
-func (w *world) onTick(at time.Duration) time.Duration {
+func (w *snapshot) onTick(at time.Duration) time.Duration {
 	if at == Never {
 		return at
 	}
@@ -133,7 +140,7 @@ func (w *world) onTick(at time.Duration) time.Duration {
 }
 
 // stepSupervisor gives the supervisor n of its pending events.
-func (x *explorer) stepSupervisor(w *world, n int, more ...Event) {
+func (x *explorer) stepSupervisor(w *snapshot, n int, more ...Event) {
 	var events []Event
 	add := func(condition bool, e Event) {
 		if condition {
@@ -173,7 +180,7 @@ func (x *explorer) stepSupervisor(w *world, n int, more ...Event) {
 }
 
 // stepGuard gives the guard n of its orders. Its own observations follow the last order.
-func (x *explorer) stepGuard(w *world, n int) {
+func (x *explorer) stepGuard(w *snapshot, n int) {
 	events := x.pop(&w.parent.inbox, n)
 	if w.guard.State() == Suspended && w.runs(leader, worker, outsider) {
 		events = append(events, Event{Kind: Awake})
@@ -198,7 +205,7 @@ func (x *explorer) stepGuard(w *world, n int) {
 	}
 }
 
-func (x *explorer) carryOut(w *world, a Action) {
+func (x *explorer) carryOut(w *snapshot, a Action) {
 	switch a.Kind {
 	case Arm:
 		w.switchAt = a.At
@@ -220,7 +227,7 @@ func (x *explorer) carryOut(w *world, a Action) {
 	}
 }
 
-func (w *world) execute() {
+func (w *snapshot) execute() {
 	w.executed = true
 	if !w.forks || w.processes[leader] == absent {
 		return
@@ -231,7 +238,7 @@ func (w *world) execute() {
 	}
 }
 
-func (w *world) setLife(from, to life) {
+func (w *snapshot) setLife(from, to life) {
 	for p, l := range w.processes {
 		if l == from {
 			w.processes[p] = to
@@ -239,7 +246,7 @@ func (w *world) setLife(from, to life) {
 	}
 }
 
-func (x *explorer) continueSupervisor(w *world) {
+func (x *explorer) continueSupervisor(w *snapshot) {
 	if w.holder.life != stopped {
 		return
 	}
@@ -252,7 +259,7 @@ func (x *explorer) continueSupervisor(w *world) {
 }
 
 // end removes processes, and notifies the guard as the kernel would.
-func (x *explorer) end(w *world, ending Ending, processes ...int) {
+func (x *explorer) end(w *snapshot, ending Ending, processes ...int) {
 	if w.isEmpty() {
 		return
 	}
@@ -274,7 +281,7 @@ func (x *explorer) end(w *world, ending Ending, processes ...int) {
 	}
 }
 
-func (x *explorer) killAll(w *world) {
+func (x *explorer) killAll(w *snapshot) {
 	x.checkKill(w)
 	if !w.isEmpty() {
 		w.killedAt = w.now
@@ -287,7 +294,7 @@ func (x *explorer) killAll(w *world) {
 }
 
 // fireSwitch is the kernel's part of the dead man's switch.
-func (x *explorer) fireSwitch(w *world) {
+func (x *explorer) fireSwitch(w *snapshot) {
 	if w.platform == linux && w.switchAt != Never {
 		x.require(w.guard.State() != Suspended || w.parent.life != alive || w.parent.timer < w.now, "the switch kills a suspended job")
 		x.checkKill(w)
@@ -298,7 +305,7 @@ func (x *explorer) fireSwitch(w *world) {
 
 // passTime advances the clock to the next timer, or to the next time that the properties mention.
 // A guard in the middle of a termination also runs without a timer, as at each of its ticks.
-func (x *explorer) passTime(w *world) {
+func (x *explorer) passTime(w *snapshot) {
 	x.checkAtRest(w)
 	next := w.deadline + suspendedSwitch + 2*tick
 	times := []time.Duration{w.switchAt, w.deadline - 2*grace, w.deadline - grace, w.deadline, w.spec.terminateAt, w.spec.restAt(w), w.spec.killAt}
@@ -326,80 +333,80 @@ func (x *explorer) passTime(w *world) {
 	}
 }
 
-// move is something that can happen in a world.
+// move is something that can happen in a snapshot.
 type move struct {
 	name     string
-	possible func(*world) bool
-	apply    func(*world)
+	possible func(*snapshot) bool
+	apply    func(*snapshot)
 }
 
-func supervisorIsDue(w *world) bool { return w.holder.isDue(w.now) }
+func supervisorIsDue(w *snapshot) bool { return w.holder.isDue(w.now) }
 
-func guardIsDue(w *world) bool {
+func guardIsDue(w *snapshot) bool {
 	return w.parent.isDue(w.now) || w.parent.life == alive && w.observed != ""
 }
 
-func (w *world) isAtRest() bool { return !supervisorIsDue(w) && !guardIsDue(w) }
+func (w *snapshot) isAtRest() bool { return !supervisorIsDue(w) && !guardIsDue(w) }
 
 // noteRace must be called before an event from outside.
-func (w *world) noteRace() { w.spec.delayed = w.spec.delayed || !w.isAtRest() }
+func (w *snapshot) noteRace() { w.spec.delayed = w.spec.delayed || !w.isAtRest() }
 
 // ordinaryMoves returns the steps of the machines, the start and the exit of the command, the end
 // of a pause, and the passing of time.
 func (x *explorer) ordinaryMoves() []move {
 	return []move{
-		{"the supervisor runs", supervisorIsDue, func(w *world) { x.stepSupervisor(w, len(w.holder.inbox)) }},
-		{"the guard runs", guardIsDue, func(w *world) { x.stepGuard(w, len(w.parent.inbox)) }},
+		{"the supervisor runs", supervisorIsDue, func(w *snapshot) { x.stepSupervisor(w, len(w.holder.inbox)) }},
+		{"the guard runs", guardIsDue, func(w *snapshot) { x.stepGuard(w, len(w.parent.inbox)) }},
 		{
-			"the supervisor reads one event", func(w *world) bool { return supervisorIsDue(w) && len(w.holder.inbox) > 1 },
-			func(w *world) { x.stepSupervisor(w, 1) },
+			"the supervisor reads one event", func(w *snapshot) bool { return supervisorIsDue(w) && len(w.holder.inbox) > 1 },
+			func(w *snapshot) { x.stepSupervisor(w, 1) },
 		},
 		{
-			"the guard reads one order", func(w *world) bool { return guardIsDue(w) && len(w.parent.inbox) > 1 },
-			func(w *world) { x.stepGuard(w, 1) },
+			"the guard reads one order", func(w *snapshot) bool { return guardIsDue(w) && len(w.parent.inbox) > 1 },
+			func(w *snapshot) { x.stepGuard(w, 1) },
 		},
-		{"the command is registered", func(w *world) bool { return !w.registered && w.now == 0 }, func(w *world) {
+		{"the command is registered", func(w *snapshot) bool { return !w.registered && w.now == 0 }, func(w *snapshot) {
 			w.registered = true
 			x.push(&w.holder.inbox, Event{Kind: Start})
 		}},
-		{"the command exits", func(w *world) bool { return w.runs(leader) }, func(w *world) {
+		{"the command exits", func(w *snapshot) bool { return w.runs(leader) }, func(w *snapshot) {
 			w.noteRace()
 			x.end(w, ByItself, leader)
 		}},
-		{"the supervisor continues", func(w *world) bool { return w.holder.life == stopped && w.platform != windows }, x.continueSupervisor},
-		{"the guard continues", func(w *world) bool { return w.parent.life >= stopped }, func(w *world) {
+		{"the supervisor continues", func(w *snapshot) bool { return w.holder.life == stopped && w.platform != windows }, x.continueSupervisor},
+		{"the guard continues", func(w *snapshot) bool { return w.parent.life >= stopped }, func(w *snapshot) {
 			w.parent.life = alive
 			if w.platform == windows {
 				x.continueSupervisor(w)
 			}
 		}},
-		{"time passes", func(w *world) bool { return w.isAtRest() && !w.isOver() }, x.passTime},
+		{"time passes", func(w *snapshot) bool { return w.isAtRest() && !w.isOver() }, x.passTime},
 	}
 }
 
 // isOver reports whether all timers that follow from the deadline have expired.
-func (w *world) isOver() bool { return w.now >= w.deadline+suspendedSwitch+2*tick }
+func (w *snapshot) isOver() bool { return w.now >= w.deadline+suspendedSwitch+2*tick }
 
 // leaseMoves returns the disturbances that come from the agent.
 func (x *explorer) leaseMoves() []move {
-	held := func(w *world) bool { return !w.lost && w.holder.life != absent && w.now < w.deadline }
-	notify := func(change func(*world)) func(*world) {
-		return func(w *world) {
+	held := func(w *snapshot) bool { return !w.lost && w.holder.life != absent && w.now < w.deadline }
+	notify := func(change func(*snapshot)) func(*snapshot) {
+		return func(w *snapshot) {
 			change(w)
 			w.holder.timer = min(w.holder.timer, w.now)
 		}
 	}
 	return []move{
-		{"the lease is renewed", held, notify(func(w *world) { w.deadline += renewal })},
-		{"the lease is lost", held, notify(func(w *world) {
+		{"the lease is renewed", held, notify(func(w *snapshot) { w.deadline += renewal })},
+		{"the lease is lost", held, notify(func(w *snapshot) {
 			w.lost = true
 			w.spec.expect(LeaseEnded, Never, w.now)
 		})},
-		{"the command is asked to step down", func(w *world) bool { return held(w) && !w.stopping }, notify(func(w *world) {
+		{"the command is asked to step down", func(w *snapshot) bool { return held(w) && !w.stopping }, notify(func(w *snapshot) {
 			w.stopping = true
 			w.spec.onStop(w, w.now+Spread)
 		})},
-		{"the registration fails", func(w *world) bool { return !w.registered }, func(w *world) {
+		{"the registration fails", func(w *snapshot) bool { return !w.registered }, func(w *snapshot) {
 			w.registered = true
 			w.spec.expect(Refused, Never, w.now)
 			x.push(&w.holder.inbox, Event{Kind: Kill, Status: Status{Cause: Refused}})
@@ -408,57 +415,57 @@ func (x *explorer) leaseMoves() []move {
 }
 
 // mayIgnore reports whether a signal reloads a server that has not been started.
-func (x *explorer) mayIgnore(w *world, sig syscall.Signal) bool {
+func (x *explorer) mayIgnore(w *snapshot, sig syscall.Signal) bool {
 	return sig == syscall.SIGHUP && x.stopSignal != 0 && !w.supervisor.Status().Started
 }
 
 // commandMoves returns the signals, and the disturbances that come from the command.
 func (x *explorer) commandMoves(request syscall.Signal) []move {
 	signal := func(name string, sig syscall.Signal) move {
-		return move{name + " to the supervisor", func(w *world) bool { return w.holder.life != absent }, func(w *world) {
+		return move{name + " to the supervisor", func(w *snapshot) bool { return w.holder.life != absent }, func(w *snapshot) {
 			x.push(&w.holder.inbox, Event{Kind: Signal, Signal: sig})
 			if !x.mayIgnore(w, sig) {
 				w.spec.onSignal(w, sig)
 			}
 		}}
 	}
-	forked := func(w *world) bool { return w.runs(worker) }
+	forked := func(w *snapshot) bool { return w.runs(worker) }
 	return []move{
 		signal("the request", request), signal("SIGABRT", syscall.SIGABRT), signal("SIGALRM", syscall.SIGALRM),
-		{"SIGINT to the group", func(w *world) bool { return w.runs(leader) && w.platform == linux }, func(w *world) {
+		{"SIGINT to the group", func(w *snapshot) bool { return w.runs(leader) && w.platform == linux }, func(w *snapshot) {
 			x.push(&w.observed, Event{Kind: Broadcast, Signal: syscall.SIGINT})
 			w.spec.onSignal(w, syscall.SIGINT)
 		}},
 		{
-			"a signal kills the command", func(w *world) bool { return w.processes[leader] != absent },
-			func(w *world) { x.end(w, BySignal, leader) },
+			"a signal kills the command", func(w *snapshot) bool { return w.processes[leader] != absent },
+			func(w *snapshot) { x.end(w, BySignal, leader) },
 		},
-		{"the command fails", func(w *world) bool { return w.runs(leader) }, func(w *world) {
+		{"the command fails", func(w *snapshot) bool { return w.runs(leader) }, func(w *snapshot) {
 			w.code = exitCode
 			x.end(w, ByItself, leader)
 		}},
-		{"the terminal hangs up", func(w *world) bool { return w.holder.life != absent && request == syscall.SIGHUP }, func(w *world) {
+		{"the terminal hangs up", func(w *snapshot) bool { return w.holder.life != absent && request == syscall.SIGHUP }, func(w *snapshot) {
 			x.push(&w.holder.inbox, Event{Kind: Hangup, Signal: request})
 			w.spec.onSignal(w, request)
 		}},
-		{"the descendants exit", forked, func(w *world) { x.end(w, ByItself, worker, outsider) }},
-		{"the outsider forks", func(w *world) bool { return w.runs(outsider) }, func(w *world) { w.evades = true }},
-		{"a nested command starts", func(w *world) bool { return forked(w) && w.runs(leader) }, func(w *world) { w.nested = true }},
+		{"the descendants exit", forked, func(w *snapshot) { x.end(w, ByItself, worker, outsider) }},
+		{"the outsider forks", func(w *snapshot) bool { return w.runs(outsider) }, func(w *snapshot) { w.evades = true }},
+		{"a nested command starts", func(w *snapshot) bool { return forked(w) && w.runs(leader) }, func(w *snapshot) { w.nested = true }},
 	}
 }
 
 // faultMoves returns the disturbances of the supervisor and the guard. On Windows they are one
 // process.
 func (x *explorer) faultMoves() []move {
-	onUnix := func(condition func(*world) bool) func(*world) bool {
-		return func(w *world) bool { return w.platform != windows && condition(w) }
+	onUnix := func(condition func(*snapshot) bool) func(*snapshot) bool {
+		return func(w *snapshot) bool { return w.platform != windows && condition(w) }
 	}
-	hasSupervisor := func(w *world) bool { return w.holder.life != absent }
-	hasGuard := func(w *world) bool { return w.parent.life != absent }
-	supervisorRuns := func(w *world) bool { return w.holder.life == alive }
-	guardRuns := func(w *world) bool { return w.parent.life == alive }
-	pause := func(supervisor, guard life) func(*world) {
-		return func(w *world) {
+	hasSupervisor := func(w *snapshot) bool { return w.holder.life != absent }
+	hasGuard := func(w *snapshot) bool { return w.parent.life != absent }
+	supervisorRuns := func(w *snapshot) bool { return w.holder.life == alive }
+	guardRuns := func(w *snapshot) bool { return w.parent.life == alive }
+	pause := func(supervisor, guard life) func(*snapshot) {
+		return func(w *snapshot) {
 			w.spec.delayed = true
 			w.holder.life = max(w.holder.life, supervisor)
 			w.parent.life = max(w.parent.life, guard)
@@ -467,30 +474,30 @@ func (x *explorer) faultMoves() []move {
 	return []move{
 		{"the supervisor is killed", onUnix(hasSupervisor), x.killSupervisor},
 		{"the guard is killed", onUnix(hasGuard), x.killGuard},
-		{"both are killed", func(w *world) bool { return hasSupervisor(w) && hasGuard(w) }, func(w *world) {
+		{"both are killed", func(w *snapshot) bool { return hasSupervisor(w) && hasGuard(w) }, func(w *snapshot) {
 			x.killSupervisor(w)
 			x.killGuard(w)
 		}},
 		{"the supervisor is paused", onUnix(supervisorRuns), pause(stopped, absent)},
 		{"the guard is paused", onUnix(guardRuns), pause(absent, stopped)},
 		{"the guard is frozen", onUnix(guardRuns), pause(absent, frozen)},
-		{"both are paused", func(w *world) bool { return supervisorRuns(w) && guardRuns(w) }, pause(stopped, stopped)},
-		{"Ctrl-Z", onUnix(func(w *world) bool { return supervisorRuns(w) && w.runs(leader) }), x.suspend},
-		{"a stopped process continues", func(w *world) bool { return w.processes[worker] == stopped }, func(w *world) {
+		{"both are paused", func(w *snapshot) bool { return supervisorRuns(w) && guardRuns(w) }, pause(stopped, stopped)},
+		{"Ctrl-Z", onUnix(func(w *snapshot) bool { return supervisorRuns(w) && w.runs(leader) }), x.suspend},
+		{"a stopped process continues", func(w *snapshot) bool { return w.processes[worker] == stopped }, func(w *snapshot) {
 			w.processes[worker] = alive
 			w.spec.continuedAt = w.now
 		}},
 	}
 }
 
-func (x *explorer) killSupervisor(w *world) {
+func (x *explorer) killSupervisor(w *snapshot) {
 	w.spec.expect(PeerDied, w.now, w.now+grace)
 	w.holder = host{}
 	w.suspended = false
 	x.push(&w.parent.inbox, Event{Kind: PeerExit})
 }
 
-func (x *explorer) killGuard(w *world) {
+func (x *explorer) killGuard(w *snapshot) {
 	w.spec.expect(PeerDied, Never, w.now)
 	w.parent = host{}
 	x.push(&w.holder.inbox, Event{Kind: PeerExit})
@@ -501,7 +508,7 @@ func (x *explorer) killGuard(w *world) {
 }
 
 // suspend stops the command, and then the supervisor unless the command is being terminated.
-func (x *explorer) suspend(w *world) {
+func (x *explorer) suspend(w *snapshot) {
 	if w.supervisor.Status().State >= Exited {
 		return
 	}
