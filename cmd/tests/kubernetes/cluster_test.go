@@ -35,7 +35,12 @@ type cluster struct {
 	logs string // the directory with the logs of all containers, including deleted ones
 }
 
-func startCluster(t *testing.T, nodes int) *cluster {
+// clusterOptions describes a [cluster].
+type clusterOptions struct {
+	nodes int // the number of Kubernetes nodes
+}
+
+func startCluster(t *testing.T, options clusterOptions) *cluster {
 	t.Helper()
 	if os.Getenv("CLUSTER") == "" {
 		t.Skip("run these tests with .ci/kubernetes")
@@ -44,7 +49,7 @@ func startCluster(t *testing.T, nodes int) *cluster {
 	name := os.Getenv("CLUSTER") + "-" + strings.ToLower(rand.Text()[:4])
 	c := &cluster{T: t, name: name, dir: "/tmp/" + name}
 	t.Cleanup(func() { c.sh(".ci/cluster down") })
-	c.sh(".ci/cluster up %d && .ci/cluster load dist/dmutex-image.tar", nodes)
+	c.sh(".ci/cluster up %d && .ci/cluster load dist/dmutex-image.tar", options.nodes)
 	c.sh("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 	c.keepLogs()
 	return c

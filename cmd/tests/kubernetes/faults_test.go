@@ -18,7 +18,7 @@ var (
 // startBusy starts three nodes with the chart and the workload.
 func startBusy(t *testing.T) *cluster {
 	t.Helper()
-	c := startCluster(t, 3)
+	c := startCluster(t, clusterOptions{nodes: 3})
 	c.install("")
 	c.startWorkload()
 	return c
@@ -26,7 +26,7 @@ func startBusy(t *testing.T) *cluster {
 
 // Each candidate takes a lock of its own here, so all of them lead.
 func TestCheckerDetectsTwoLeaders(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.install("")
 	c.deploy("candidate", "sh", "-c", `exec /opt/dmutex/dmutex lock "$HOSTNAME" -- sh -c "$0"`, leaderScript)
 	c.await("three pairs of leaders", func() (any, bool) {
@@ -90,7 +90,7 @@ func TestRollingRestartWithStaleDNS(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := startCluster(t, 1)
+			c := startCluster(t, clusterOptions{nodes: 1})
 			c.install("")
 			const dns = "      dnsPolicy: None\n      dnsConfig: {nameservers: [10.99.0.2], searches: [cluster.local], options: [{name: ndots, value: '5'}]}\n"
 			c.apply("candidate", c.example("candidate", candidate()...)+dns)
@@ -166,7 +166,7 @@ func TestLostVolume(t *testing.T) {
 }
 
 func TestLossOfAllVolumesFoundsNoSecondCluster(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	date := time.Now().Add(2 * time.Minute)
 	c.install("--set initBefore=" + date.UTC().Format(time.RFC3339))
 	time.Sleep(time.Until(date))
@@ -224,7 +224,7 @@ func TestFrozenAPIServer(t *testing.T) {
 // The managers have no sidecar. They use the members' API, with TLS and a token for only their
 // lock.
 func TestManager(t *testing.T) {
-	c := startCluster(t, 3)
+	c := startCluster(t, clusterOptions{nodes: 3})
 	c.sh("CGO_ENABLED=0 go build -C dmutex/contrib/resourcelock/example -o %[1]s/manager . && .ci/cluster pack manager:test %[1]s/manager", t.TempDir())
 	c.install("--set api.tokens.operator.role=lock,api.tokens.operator.prefix=operator")
 	c.sh("kubectl apply -f cmd/tests/kubernetes/testdata/manager.yaml")

@@ -40,7 +40,7 @@ func (c *cluster) follow(info string) {
 
 // The guide applies the chart's examples as they are, and starts the CronJob twice.
 func TestGuideOnOneNode(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.follow("sh kubernetes")
 	c.follow("sh kubernetes uninstall")
 	c.eventually(`test -z "$(kubectl get all,configmap,secret,pdb,pvc -o name | grep dmutex)"`)
@@ -48,7 +48,7 @@ func TestGuideOnOneNode(t *testing.T) {
 
 // Argo CD renders and applies the chart at each sync, and may apply what it has rendered earlier.
 func TestGuideWithHelmTemplate(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.follow("sh kubernetes template")
 	c.awaitVoters(3)
 	c.sh("kubectl apply -f $CHART/examples/leader.yaml && kubectl rollout status deployment/leader --timeout=%v", patience)
@@ -78,7 +78,7 @@ func TestGuideWithHelmTemplate(t *testing.T) {
 }
 
 func TestGuideToReplacingTheSecret(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.install("")
 	c.startWorkload()
 	secrets := func() []string { return c.field("secret dmutex-members dmutex-client", ".data.secret") }
@@ -94,7 +94,7 @@ func TestGuideToReplacingTheSecret(t *testing.T) {
 
 // The restore begins in an empty namespace, so it also needs a new installation.
 func TestGuideToBackups(t *testing.T) {
-	c := startCluster(t, 3)
+	c := startCluster(t, clusterOptions{nodes: 3})
 	t.Cleanup(func() { c.sh("rm -f dmutex-0.tar dmutex-0.tar.new") })
 	c.install("")
 	c.sh("kubectl exec dmutex-0 -- dmutex value kept --set precious")
@@ -107,7 +107,7 @@ func TestGuideToBackups(t *testing.T) {
 }
 
 func TestGuideToRecovery(t *testing.T) {
-	c := startCluster(t, 3)
+	c := startCluster(t, clusterOptions{nodes: 3})
 	c.install("")
 	c.sh("kubectl exec dmutex-0 -- dmutex value kept --set precious")
 	c.eventually("grep -l precious %s/n?/volumes/*/values.log | wc -l | grep -x 3", c.dir) // A write waits only for two.

@@ -14,7 +14,7 @@ import (
 )
 
 func TestInstallOnThreeNodes(t *testing.T) {
-	c := startCluster(t, 3)
+	c := startCluster(t, clusterOptions{nodes: 3})
 	c.install("--wait")
 	c.startWorkload()
 	nodes := c.field("pods -l app.kubernetes.io/name=dmutex", ".spec.nodeName")
@@ -47,7 +47,7 @@ func (c *cluster) expectNoExpiry() {
 // The first installation names an image that does not exist, and too many members. It also has no
 // TLS for the API.
 func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.refuses("helm install dmutex $CHART --set image.tag=missing,replicas=5,api.tls=false --wait --timeout 10s", "INSTALLATION FAILED")
 	c.upgrade("image.tag=dev,replicas=3")
 	c.sh("kubectl delete --wait=false pods -l app.kubernetes.io/instance=dmutex")
@@ -57,7 +57,7 @@ func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
 // Helm gives up early, but the members still found the cluster. It outlasts a restart of all pods
 // and a new installation, in which the pods must not block each other.
 func TestInterruptedAndRepeatedInstallation(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.refuses("helm install dmutex $CHART --wait --timeout 1s", "INSTALLATION FAILED")
 	c.eventually("kubectl get pod dmutex-0 | grep '0/1 *Running'")
 	// The members may vote before they are ready, so a scale-down must already wait for them.
@@ -77,7 +77,7 @@ func TestInterruptedAndRepeatedInstallation(t *testing.T) {
 
 // The pods of this test never start, because only the objects matter.
 func TestUpgradeKeepsTheCredentials(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	const objects = "kubectl get secret/dmutex-members secret/dmutex-client secret/dmutex-api configmap/dmutex " +
 		"-o jsonpath='{..data} {..annotations}'"
 	c.sh("helm install dmutex $CHART --set image.tag=missing")
@@ -98,7 +98,7 @@ func TestUpgradeKeepsTheCredentials(t *testing.T) {
 
 // The chart derives the same clients' secret as keygen, for each line of an existing Secret.
 func TestExistingSecret(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.sh(`cd %s
 		tar -xOf $OLDPWD/dist/dmutex-image.tar layer.tar | tar -x
 		for keys in a b; do usr/local/bin/dmutex keygen --keys $keys; done
@@ -115,7 +115,7 @@ func TestExistingSecret(t *testing.T) {
 
 // No Prometheus runs here, so curl follows the ServiceMonitor.
 func TestServiceMonitor(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	c.sh("kubectl apply -f cmd/tests/kubernetes/testdata/servicemonitor-crd.yaml && kubectl wait --for=condition=Established crd --all")
 	c.install("--set serviceMonitor.enabled=true")
 	name := c.field("servicemonitor dmutex", ".spec.endpoints[0].port")[0]
@@ -126,7 +126,7 @@ func TestServiceMonitor(t *testing.T) {
 }
 
 func TestBadValuesAreRefused(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	for values, text := range map[string]string{
 		"replicas=0":                                "replicas",
 		"replica=5":                                 "replica",
@@ -150,7 +150,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 
 // No cert-manager runs here, so the test reads what the chart would request from it.
 func TestRenderedValues(t *testing.T) {
-	c := startCluster(t, 1)
+	c := startCluster(t, clusterOptions{nodes: 1})
 	const certManager = "--set tls.issuerRef.name=ca,tls.issuerRef.kind=ClusterIssuer,api.existingSecret=a,initBefore=2030-01-31"
 	for flags, lines := range map[string][]string{
 		"--dry-run=server --values <(echo 'image: {tag: 20261227}')": {`image: "dmutex:20261227"`},

@@ -41,8 +41,7 @@ const (
 	forceDoneLine  = "a forced unlock has had time to kill"
 )
 
-// round is one run of a scenario. It has its own cluster: the member n1, at which the next holder
-// waits, and the client c1, which is the agent of the holder.
+// round is one run of a scenario, on agents of its own.
 type round struct {
 	scenario
 
@@ -90,8 +89,11 @@ var exceptions = []exception{
 // play runs a scenario, and returns the names of the exceptions that it needed.
 func (s scenario) play(t testing.TB) []string {
 	t.Log(s)
-	r := &round{scenario: s, t: t, pauses: make(map[int]int), killed: make(map[int]bool)}
-	r.startAgents()
+	self, err := os.Executable()
+	must(t, err)
+	agents := startAgents(t, s, self)
+	r := &round{scenario: s, t: t, fleet: agents, self: self, pauses: make(map[int]int), killed: make(map[int]bool)}
+	r.findAgent()
 	r.startHolder()
 	r.startNextHolder()
 	r.began = time.Now()
@@ -122,26 +124,30 @@ func (r *round) logf(format string, args ...any) {
 
 func (r *round) path(name string) string { return filepath.Join(r.dir, name) }
 
-func (r *round) startAgents() {
-	var err error
-	r.self, err = os.Executable()
-	must(r.t, err)
+// startAgents starts the member n1, at which the next holder waits, and the client c1, which is the
+// agent of the holder.
+func startAgents(t testing.TB, s scenario, self string) *fleet.Fleet {
 	programs := make(map[string][]string)
-	if r.remote {
-		programs["c1"] = append(inPIDNamespace(r.t), r.self)
+	if s.remote {
+		programs["c1"] = append(inPIDNamespace(t), self)
 	}
 	flags := map[string][]string{"c1": {"--client", "--state", ""}}
-	r.fleet = fleet.StartForTest(r.t, fleet.Config{
+	f := fleet.StartForTest(t, fleet.Config{
 		Members: []string{"n1"}, Others: []string{"c1"}, Env: []string{"DMUTEX_TTL=" + memberTTL.String()},
 		ProgramOn: func(name string) []string { return programs[name] },
 		Flags:     func(name string) []string { return flags[name] },
 	})
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := r.fleet.Start(ctx, "c1"); err != nil {
-		stall.Timing(r.t).Fatal(err)
+	if err := f.Start(ctx, "c1"); err != nil {
+		stall.Timing(t).Fatal(err)
 	}
-	must(r.t, r.fleet.AwaitReady(ctx, "c1"))
+	must(t, f.AwaitReady(ctx, "c1"))
+	return f
+}
+
+// findAgent records the process ID of the holder's agent.
+func (r *round) findAgent() {
 	agent, err := r.fleet.Agent("c1")
 	must(r.t, err)
 	r.agent = agent.PID()

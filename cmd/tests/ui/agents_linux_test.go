@@ -34,18 +34,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// agents is a cluster of real agents with the default lease TTL.
-type agents struct {
-	*fleet.Fleet
-
-	t testing.TB
-}
-
 // must fails the test if err is not nil.
-func (a *agents) must(err error) {
-	a.t.Helper()
+func must(t testing.TB, err error) {
+	t.Helper()
 	if err != nil {
-		a.t.Fatal(err)
+		t.Fatal(err)
 	}
 }
 
@@ -59,35 +52,35 @@ type holder struct {
 }
 
 // lock starts a command that acquires a lock.
-func (a *agents) lock(agent, name, label string) *holder {
-	a.t.Helper()
-	return a.run(agent, name, "--label", label, "--", "sh", "-c", "echo held; cat")
+func lock(t testing.TB, f *fleet.Fleet, agent, name, label string) *holder {
+	t.Helper()
+	return startLock(t, f, agent, name, "--label", label, "--", "sh", "-c", "echo held; cat")
 }
 
-// job runs a script as a job, also just after a failure, and waits until it has ended.
-func (a *agents) job(agent, name, period, script string) {
-	a.t.Helper()
-	<-a.run(agent, name, "--once", period, "--retry-delay", "0", "--label", name+".sh", "--", "sh", "-c", script).Done()
+// runJob runs a script as a job, also just after a failure, and waits until it has ended.
+func runJob(t testing.TB, f *fleet.Fleet, agent, name, period, script string) {
+	t.Helper()
+	<-startLock(t, f, agent, name, "--once", period, "--retry-delay", "0", "--label", name+".sh", "--", "sh", "-c", script).Done()
 }
 
-// run starts "dmutex lock".
-func (a *agents) run(agent string, args ...string) *holder {
-	a.t.Helper()
-	cmd := a.Command(append([]string{"lock", "--api", a.API(agent)}, args...)...)
+// startLock starts "dmutex lock".
+func startLock(t testing.TB, f *fleet.Fleet, agent string, args ...string) *holder {
+	t.Helper()
+	cmd := f.Command(append([]string{"lock", "--api", f.API(agent)}, args...)...)
 	if *update { // The picture shows the agent's name as the caller's host. That needs root.
 		cmd.Args = append([]string{"sh", "-c", `exec unshare --uts sh -c 'hostname "$0"; exec "$@"' "$@"`, "sh", agent, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path = "/bin/sh"
 	}
 	lines, stdout, err := os.Pipe() // Its buffer lets the command exit even if nobody reads.
-	a.must(err)
+	must(t, err)
 	defer stdout.Close()
 	cmd.Stdout = stdout
 	stdin, err := cmd.StdinPipe()
-	a.must(err)
-	p, err := a.Run(cmd)
-	a.must(err)
-	a.t.Cleanup(func() { _, _ = p.Kill(), lines.Close() })
-	return &holder{Process: p, t: a.t, stdin: stdin, lines: bufio.NewReader(lines)}
+	must(t, err)
+	p, err := f.Run(cmd)
+	must(t, err)
+	t.Cleanup(func() { _, _ = p.Kill(), lines.Close() })
+	return &holder{Process: p, t: t, stdin: stdin, lines: bufio.NewReader(lines)}
 }
 
 // held waits until the command holds the lock.
@@ -113,46 +106,46 @@ func within(t testing.TB, p *tab, what, expression string) {
 func TestPageOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
+		f := fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true})
 		p := open(t, browser, f.Page("c")+"#lock=nightly", wide, high)
 		p.await("it is live", isLive)
 		p.text(`location.hash = "#lock=a%07name"`)
 		p.shows("#lock-why", "has the control or invisible character U+0007: remove it")
 		p.text(`location.hash = "#lock=nightly"`)
 		p.shows("#holder", "nobody")
-		first := f.lock("a", "nightly", "the first")
+		first := lock(t, f, "a", "nightly", "the first")
 		first.held()
-		second := f.lock("b", "nightly", "the second")
+		second := lock(t, f, "b", "nightly", "the second")
 		p.shows("#holder", "the first")
 		p.shows("#waiters", "the second")
 		p.shows("#locks", "nightly")
 		_ = first.stdin.Close()
 		second.held()
-		f.lock("a", "nightly", "the first")
+		lock(t, f, "a", "nightly", "the first")
 		within(t, p, "the holder changes", `/the second[^]*Agent\s+b\s/.test(document.querySelector("#holder").innerText)`)
 		testFrozen(t, p, f)
 		testKilled(t, p, f)
 	})
 }
 
-func testFrozen(t testing.TB, p *tab, f *agents) {
+func testFrozen(t testing.TB, p *tab, f *fleet.Fleet) {
 	t.Helper()
 	p.await("it is live", isLive)
-	f.must(f.Stop("c"))
+	must(t, f.Stop("c"))
 	within(t, p, "the page's agent is paused",
 		`document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+s old/.test(document.querySelector("#health").innerText)`)
-	f.must(f.Continue("c"))
+	must(t, f.Continue("c"))
 	p.await("it is live again", isLive+` && document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails"`)
-	f.must(f.Stop("b"))
+	must(t, f.Stop("b"))
 	took := p.await("b is paused, and counts as down", `document.querySelector("g[data-member=b]").dataset.state === "down"`)
 	t.Logf("member b is paused: shown after %v", took.Round(time.Millisecond))
 	if !p.is(isLive) {
 		stall.Timing(t).Error("the page does not count as live while a member is paused")
 	}
-	f.must(f.Continue("b"))
+	must(t, f.Continue("b"))
 }
 
-func testKilled(t testing.TB, p *tab, f *agents) {
+func testKilled(t testing.TB, p *tab, f *fleet.Fleet) {
 	t.Helper()
 	p.await("all are up", `document.querySelectorAll("g[data-state=up]").length === 3`)
 	for _, name := range []string{"b", "a"} {
@@ -160,7 +153,7 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 			return fmt.Sprintf(`document.querySelector("g[data-member=%s]")?.dataset.state === %q`, name, state)
 		}
 		p.await(name+" is up", shows("up"))
-		f.must(f.Kill(name))
+		must(t, f.Kill(name))
 		within(t, p, name+" is killed", shows("down"))
 		p.shows("#events", name+" is down")
 	}
@@ -168,7 +161,7 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 	p.shows("h1", "This agent reaches no other member; no lock can be acquired here until a or b is up")
 	p.await("the list says so, too", `document.querySelector("#locks tbody")?.innerText.includes("cannot be acquired") || document.querySelector("#locks").hidden`)
 	began := time.Now()
-	f.must(f.Kill("c"))
+	must(t, f.Kill("c"))
 	p.await("the page notices that its agent has stopped", `document.body.dataset.feed === "disconnected" && document.querySelector("h1").innerText === "This agent has stopped, or cannot be reached"`)
 	if took := time.Since(began); took > promised {
 		stall.Timing(t).Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
@@ -181,19 +174,19 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 func TestAdviceOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
-		<-f.run("a", "report", "--once", "ever", "--retry-delay", "1h", "--try", "--", "false").Done()
+		f := fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true})
+		<-startLock(t, f, "a", "report", "--once", "ever", "--retry-delay", "1h", "--try", "--", "false").Done()
 		p := open(t, browser, f.Page("c"), wide, high)
 		p.shows(`#health[data-health="warning"] h1`, "the job report has failed")
 		p.shows("#jobs td:last-child", "in 59m")
-		f.job("b", "report", "ever", "true")
+		runJob(t, f, "b", "report", "ever", "true")
 		p.shows(`#health[data-health="passing"] h1`, "All 3 members are up")
 		p.shows("#jobs td:last-child", "never")
 
-		f.must(f.Kill("b"))
+		must(t, f.Kill("b"))
 		p.shows("#notices", "To do: start the member or repair the network on b")
 		printed, err := f.On("c", "status").Output()
-		f.must(err)
+		must(t, err)
 		lead, _, _ := strings.Cut(string(printed), "\n\n")
 		if shown := p.text(`document.querySelector("#health").innerText`); !slices.Equal(strings.Fields(shown), strings.Fields(lead)) {
 			stall.Timing(t).Errorf("the page shows\n%s\nbut dmutex status prints\n%s", shown, lead)
@@ -206,18 +199,18 @@ func TestAdviceOfAgents(t *testing.T) {
 func TestTimelineOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
-		f.lock("a", "leader", "first").held()
+		f := fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true})
+		lock(t, f, "a", "leader", "first").held()
 		for range 2 {
-			f.run("b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
-			f.run("b", "pool", "--limit", "2", "--label", "worker", "--", "sh", "-c", "echo held; cat").held()
+			startLock(t, f, "b", "table", "--shared", "--label", "reader", "--", "sh", "-c", "echo held; cat").held()
+			startLock(t, f, "b", "pool", "--limit", "2", "--label", "worker", "--", "sh", "-c", "echo held; cat").held()
 		}
-		next := f.lock("b", "leader", "second")
-		f.job("b", "long", "ever", "sleep 3; exit 1")
-		f.job("b", "short", "ever", "exit 1")
-		f.job("a", "long", "ever", "sleep 3")
-		f.job("a", "short", "ever", "true")
-		f.must(f.Kill("a"))
+		next := lock(t, f, "b", "leader", "second")
+		runJob(t, f, "b", "long", "ever", "sleep 3; exit 1")
+		runJob(t, f, "b", "short", "ever", "exit 1")
+		runJob(t, f, "a", "long", "ever", "sleep 3")
+		runJob(t, f, "a", "short", "ever", "true")
+		must(t, f.Kill("a"))
 		next.held()
 		p := open(t, browser, f.Page("c"), wide, high)
 		p.laneMatches("lock leader", `^held by .*\(first\).*; held by .*\(second\) for \w+, so far; failover from \S+ \(expired\) to [^;]*$`)
@@ -229,10 +222,10 @@ func TestTimelineOfAgents(t *testing.T) {
 		p.laneMatches("lock table", `^held by \S+ \(shared[^;]*so far; held by \S+ \(shared[^;]*so far$`)
 		p.laneMatches("lock pool", `^held by \S+ \(slot \d[^;]*so far; held by \S+ \(slot \d[^;]*so far$`)
 		p.laneMatches("member a", `^down for \w+, so far$`)
-		f.must(f.Start(t.Context(), "a"))
+		must(t, f.Start(t.Context(), "a"))
 		p.laneMatches("member a", `^down for [^;]*, until [^;]*$`)
-		f.must(f.Kill("a"))
-		f.must(f.Kill("b"))
+		must(t, f.Kill("a"))
+		must(t, f.Kill("b"))
 		p.laneMatches("lock leader", `\(second\) for [^;]*, last seen`)
 		p.await("the present is unknown", `[...document.querySelectorAll("#lanes .member .unknown")].some((e) => parseFloat(e.style.left) + parseFloat(e.style.width) > 99.9)`)
 		p.await("the title says why", `document.title === "✕ No quorum · c · dmutex"`)
@@ -244,16 +237,16 @@ func TestTimelineOfAgents(t *testing.T) {
 func TestTimelineOfAPausedAgent(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true}), t}
+		f := fleet.StartForTest(t, fleet.Config{Members: []string{"a", "b", "c"}, Sockets: true})
 		p := open(t, browser, f.Page("c"), wide, high)
 		p.await("the agent observes", `[...document.querySelectorAll("#lanes .unknown")].every((e, _, all) =>
 			parseFloat(e.style.left) + parseFloat(e.style.width) < 98) && document.querySelector("#lanes .unknown") !== null`)
-		first := f.lock("a", "x", "first")
+		first := lock(t, f, "a", "x", "first")
 		p.shows("#events", "x held by")
-		f.must(f.Stop("c"))
+		must(t, f.Stop("c"))
 		_ = first.stdin.Close()
-		f.job("b", "meanwhile", "ever", "sleep 12")
-		f.must(f.Continue("c"))
+		runJob(t, f, "b", "meanwhile", "ever", "sleep 12")
+		must(t, f.Continue("c"))
 		p.await("the agent reports the end", `/x(: lost contact| released| is no longer)/.test(document.querySelector("#events").innerText)`)
 		p.laneMatches("lock x", `^held by \S+ \(first\) for \ds, last seen`)
 		if p.is(`document.querySelector("#lanes .member") !== null`) {
@@ -272,15 +265,15 @@ func TestTimelineWithoutARecord(t *testing.T) {
 	}
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
-		f := &agents{fleet.StartForTest(t, fleet.Config{
+		f := fleet.StartForTest(t, fleet.Config{
 			Members: []string{"a"}, Others: []string{"k"}, APIToken: admin,
 			Flags: func(name string) []string {
 				return []string{"--api-token-file", tokens, fmt.Sprint("--client=", name == "k")}
 			},
-		}), t}
-		f.must(f.Start(t.Context(), "k"))
-		f.lock("a", "secret", "hidden").held()
-		f.lock("a", "team/<b>x", "<img src=x>").held()
+		})
+		must(t, f.Start(t.Context(), "k"))
+		lock(t, f, "a", "secret", "hidden").held()
+		lock(t, f, "a", "team/<b>x", "<img src=x>").held()
 		for _, visit := range []struct{ agent, token, note string }{
 			{"k", admin, "a client keeps no record"},
 			{"a", limited, "the agent has not sent its events"},
@@ -313,34 +306,34 @@ func TestScreenshot(t *testing.T) {
 }
 
 // playTwoMinutes lets a cluster work for almost two minutes.
-func playTwoMinutes(t testing.TB) *agents {
+func playTwoMinutes(t testing.TB) *fleet.Fleet {
 	t.Helper()
 	hosts := strings.Fields("berlin dublin madrid oslo paris")
-	f := &agents{fleet.StartForTest(t, fleet.Config{Members: hosts, Sockets: true}), t}
-	f.must(f.Shutdown(t.Context(), "paris"))
-	f.must(f.Start(t.Context(), "paris"))
+	f := fleet.StartForTest(t, fleet.Config{Members: hosts, Sockets: true})
+	must(t, f.Shutdown(t.Context(), "paris"))
+	must(t, f.Start(t.Context(), "paris"))
 	began := time.Now()
 	at := func(second time.Duration) { time.Sleep(time.Until(began.Add(second * time.Second))) }
 	at(6)
-	f.lock("berlin", "billing", "billing-server").held()
-	f.lock("dublin", "billing", "billing-server")
-	dns := f.lock("oslo", "dns/example.com", "dmutex-failover")
+	lock(t, f, "berlin", "billing", "billing-server").held()
+	lock(t, f, "dublin", "billing", "billing-server")
+	dns := lock(t, f, "oslo", "dns/example.com", "dmutex-failover")
 	at(12)
-	f.job("madrid", "backup", "daily", "sleep 14; exit 1")
+	runJob(t, f, "madrid", "backup", "daily", "sleep 14; exit 1")
 	at(30)
-	f.run("oslo", "backup", "--once", "daily", "--label", "backup.sh", "--", "sleep", "34")
+	startLock(t, f, "oslo", "backup", "--once", "daily", "--label", "backup.sh", "--", "sleep", "34")
 	at(44)
-	f.must(f.Kill("berlin"))
+	must(t, f.Kill("berlin"))
 	at(52)
-	f.job("paris", "report", "daily", "sleep 14")
-	f.must(f.Start(t.Context(), "berlin"))
+	runJob(t, f, "paris", "report", "daily", "sleep 14")
+	must(t, f.Start(t.Context(), "berlin"))
 	at(72)
-	f.lock("berlin", "billing", "billing-server")
-	f.lock("madrid", "dns/example.com", "dmutex-failover")
+	lock(t, f, "berlin", "billing", "billing-server")
+	lock(t, f, "madrid", "dns/example.com", "dmutex-failover")
 	at(76)
 	_ = dns.stdin.Close()
 	at(82)
-	f.lock("paris", "migrate", "migrate.sh").held()
+	lock(t, f, "paris", "migrate", "migrate.sh").held()
 	at(104)
 	return f
 }
