@@ -52,17 +52,17 @@ func firstTLSMessage(t *testing.T, protocols ...string) []byte {
 func TestClientsCannotCrowdOutMembers(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, f *tcpFabric) {
 		hb, late := newRecorder(), newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		f.ports["b"].cfg.MaxClients = 2
-		f.start(t, "c1", true, newRecorder()).Send(request("c1", "b", 1))
-		f.start(t, "c2", true, newRecorder()).Send(request("c2", "b", 1))
+		f.start(t, "c1", roleClient, newRecorder()).Send(request("c1", "b", 1))
+		f.start(t, "c2", roleClient, newRecorder()).Send(request("c2", "b", 1))
 		hb.hasNow(t, 2)
-		f.start(t, "c3", true, late).Send(request("c3", "b", 1))
+		f.start(t, "c3", roleClient, late).Send(request("c3", "b", 1))
 		time.Sleep(time.Second)
 		if got := late.copy(); got.busy["b"] == 0 || got.refused["b"] != 0 {
 			t.Errorf("the third client heard %d times that b is busy, and %d times that it is down", got.busy["b"], got.refused["b"])
 		}
-		f.start(t, "a", false, newRecorder()).Send(request("a", "b", 1))
+		f.start(t, "a", roleMember, newRecorder()).Send(request("a", "b", 1))
 		hb.hasNow(t, 3)
 		if s := f.ports["b"].Stats(); s.Clients != 2 || s.TooManyClients == 0 || s.TLSRefused != 0 {
 			t.Errorf("counted %+v, want 2 clients, and refusals only for their number", s)
@@ -77,7 +77,7 @@ func TestClientsCannotCrowdOutMembers(t *testing.T) {
 func TestStalledHandshakesCannotCrowdOutMembers(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, f *tcpFabric) {
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		p := f.ports["b"]
 		p.cfg.MaxPending = 32
 		openings := [][]byte{nil, []byte(preamble)}
@@ -91,7 +91,7 @@ func TestStalledHandshakesCannotCrowdOutMembers(t *testing.T) {
 				stall(t, p, first)
 			}
 			name := fmt.Sprint("m", i)
-			f.start(t, name, false, newRecorder()).Send(request(name, "b", 1))
+			f.start(t, name, roleMember, newRecorder()).Send(request(name, "b", 1))
 			hb.hasNow(t, i+1)
 			if s := p.Stats(); s.Open > int64(32+i+1) || s.TooManyPending == 0 || s.TimedOut+s.TLSRefused != 0 {
 				t.Errorf("opening %d: counted %+v, want at most 32 open handshakes, and refusals only for their number", i, s)
@@ -107,16 +107,16 @@ func TestCrowdOfClientsInterruptsNoHandshake(t *testing.T) {
 		f.tls = true
 		f.dial = delayed(f.dial, 100*time.Millisecond)
 		hb, late := newRecorder(), newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		f.ports["b"].cfg.MaxPending = 32
-		a, early := f.start(t, "a", false, newRecorder()), f.start(t, "c1", true, newRecorder())
+		a, early := f.start(t, "a", roleMember, newRecorder()), f.start(t, "c1", roleClient, newRecorder())
 		a.Send(request("a", "b", 1))
 		early.Send(request("c1", "b", 1))
 		time.Sleep(60 * time.Millisecond)
 		for range 100 {
 			stall(t, f.ports["b"], firstTLSMessage(t, mtls.Protocol))
 		}
-		f.start(t, "c2", true, late).Send(request("c2", "b", 1))
+		f.start(t, "c2", roleClient, late).Send(request("c2", "b", 1))
 		time.Sleep(110 * time.Millisecond)
 		if late.copy().busy["b"] == 0 {
 			t.Error("a further client did not hear that b is busy")
@@ -177,14 +177,14 @@ func TestClientsTakeTurnsForHandshakes(t *testing.T) {
 		f := newVirtualFabric()
 		f.tls = true
 		hb, hc := newRecorder(), newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		turns := f.ports["b"].turns
 		for range cap(turns) {
 			turns <- struct{}{}
 		}
-		c := f.start(t, "c1", true, hc)
+		c := f.start(t, "c1", roleClient, hc)
 		c.Send(request("c1", "b", 1))
-		f.start(t, "a", false, newRecorder()).Send(request("a", "b", 1))
+		f.start(t, "a", roleMember, newRecorder()).Send(request("a", "b", 1))
 		time.Sleep(maxTurnWait + time.Millisecond)
 		if got := hb.copy(); len(got.messages) != 1 || hc.copy().busy["b"] != 1 {
 			t.Errorf("b has %d messages, and the client was refused %d times, want 1 each", len(got.messages), hc.copy().busy["b"])

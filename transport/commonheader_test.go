@@ -64,8 +64,8 @@ func TestConnectionCarriesItsCommonHeaderOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		hb := newRecorder()
-		b := f.start(t, "b", false, hb)
-		a := f.start(t, "a", false, newRecorder())
+		b := f.start(t, "b", roleMember, hb)
+		a := f.start(t, "a", roleMember, newRecorder())
 		toAny := sample(node.MsgValue)
 		toAny.ToIncarnation = node.Incarnation{}
 		messages := slices.Repeat([]node.Message{sample(node.MsgMembership), sample(node.MsgRequest), toAny, sample(node.MsgGossip)}, 3)
@@ -88,10 +88,10 @@ func TestConnectionCarriesItsCommonHeaderOnce(t *testing.T) {
 func TestNewConnectionStartsWithACommonHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
-		a := f.start(t, "a", false, newRecorder())
+		a := f.start(t, "a", roleMember, newRecorder())
 		for i := range 2 {
 			hb := newRecorder()
-			f.start(t, "b", false, hb)
+			f.start(t, "b", roleMember, hb)
 			a.Send(request("a", "b", i))
 			if got := hb.waitCount(t, 1)[0]; got != request("a", "b", i) {
 				t.Errorf("connection %d delivered %+v", i, got)

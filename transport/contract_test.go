@@ -52,7 +52,7 @@ func runContract(t *testing.T, kind string, makeFabric func() fabric) {
 // Every message type arrives unchanged, in both directions.
 func testDelivery(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
-	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
+	a, b := f.start(t, "a", roleMember, ha), f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 1)) // Replies need the connection that this opens.
 	hb.waitCount(t, 1)
 	var toB, toA []node.Message
@@ -89,7 +89,7 @@ func testDelivery(t *testing.T, f fabric) {
 func testOrder(t *testing.T, f fabric) {
 	const n = 900
 	ha, hb := newRecorder(), newRecorder()
-	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
+	a, b := f.start(t, "a", roleMember, ha), f.start(t, "b", roleMember, hb)
 	for i := range n {
 		a.Send(request("a", "b", i))
 	}
@@ -112,8 +112,8 @@ func testOrder(t *testing.T, f fabric) {
 // arrive once the receiver continues.
 func testDropOldest(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
-	a := f.start(t, "a", false, ha)
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, ha)
+	f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
 	release := hb.blockDeliver(t)
@@ -142,14 +142,14 @@ func testDropOldest(t *testing.T, f fabric) {
 // A peer that restarts at another address is reached again.
 func testReconnect(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
-	a := f.start(t, "a", false, ha)
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, ha)
+	f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
 	for round := range 3 {
 		f.stop(t, "b")
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		// Messages on the old connection are lost, so retransmit as the protocol does.
 		eventually(t, fmt.Sprintf("a message to b, restarted %d times", round+1), func() bool {
 			a.Send(request("a", "b", round))
@@ -163,8 +163,8 @@ func testReconnect(t *testing.T, f fabric) {
 // A peer that is down is reported by name to the node that dials it.
 func testRefusedHint(t *testing.T, f fabric) {
 	ha := newRecorder()
-	a := f.start(t, "a", false, ha)
-	f.start(t, "b", false, newRecorder())
+	a := f.start(t, "a", roleMember, ha)
+	f.start(t, "b", roleMember, newRecorder())
 	f.stop(t, "b") // Its address is known, but nothing listens there.
 	a.Send(request("a", "b", 1))
 	ha.wait(t, "a hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
@@ -176,8 +176,8 @@ func testRefusedHint(t *testing.T, f fabric) {
 // Replies reach a client, although it accepts no connections.
 func testClient(t *testing.T, f fabric) {
 	hc, hm := newRecorder(), newRecorder()
-	c := f.start(t, "client", true, hc)
-	m := f.start(t, "m", false, hm)
+	c := f.start(t, "client", roleClient, hc)
+	m := f.start(t, "m", roleMember, hm)
 	c.Send(request("client", "m", 1))
 	hm.waitCount(t, 1)
 	m.Send(grant("m", "client", 1))
@@ -189,8 +189,8 @@ func testClient(t *testing.T, f fabric) {
 // A message without a route is dropped and counted.
 func testNoRoute(t *testing.T, f fabric) {
 	h := newRecorder()
-	a := f.start(t, "a", false, h)
-	f.start(t, "b", false, newRecorder())
+	a := f.start(t, "a", roleMember, h)
+	f.start(t, "b", roleMember, newRecorder())
 	lost := []node.Message{
 		request("a", "nobody", 1), // no address
 		grant("a", "gone", 1),     // no connection for the reply
@@ -209,8 +209,8 @@ func testNoRoute(t *testing.T, f fabric) {
 // arrive.
 func testInvalidMessage(t *testing.T, f fabric) {
 	hb := newRecorder()
-	a := f.start(t, "a", false, newRecorder())
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, newRecorder())
+	f.start(t, "b", roleMember, hb)
 	bad := request("a", "b", 1)
 	bad.Lock = "two\nlines"
 	a.Send(bad)
@@ -226,8 +226,8 @@ func testInvalidMessage(t *testing.T, f fabric) {
 // Start succeeds only once, Close may be repeated, and nothing is sent or delivered after Close.
 func testStartAndClose(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
-	a := f.start(t, "a", false, ha)
-	b := f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, ha)
+	b := f.start(t, "b", roleMember, hb)
 	if err := a.Start(ha); err == nil {
 		t.Error("a second Start succeeded")
 	}
@@ -256,8 +256,8 @@ func testStartAndClose(t *testing.T, f fabric) {
 func testConcurrentSends(t *testing.T, f fabric) {
 	const senders, each = 8, 50
 	ha, hb := newRecorder(), newRecorder()
-	a := f.start(t, "a", false, ha)
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, ha)
+	f.start(t, "b", roleMember, hb)
 	var wg sync.WaitGroup
 	for s := range senders {
 		wg.Go(func() {

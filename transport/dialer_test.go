@@ -44,7 +44,7 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 			return blackholedConn{c, &blackholed}, err
 		}
 		hb, hc := newRecorder(), newRecorder()
-		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, hc)
+		b, c := f.start(t, "b", roleMember, hb), f.start(t, "c", roleClient, hc)
 		for i := range 5 {
 			c.Send(request("c", "b", 1))
 			hb.waitCount(t, i+1)
@@ -79,7 +79,7 @@ func TestLateRepliesCauseFewDials(t *testing.T) {
 			return pipes(ctx, to)
 		}
 		hb := newRecorder()
-		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, newRecorder())
+		b, c := f.start(t, "b", roleMember, hb), f.start(t, "c", roleClient, newRecorder())
 		for i, step := range []struct {
 			name         string
 			pause, delay time.Duration
@@ -118,9 +118,9 @@ func TestReconnectNeedsNoNameServer(t *testing.T) {
 		})
 		defer f.hosts.Close()
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		f.addrs["b"] = "b.example:7970"
-		client := f.start(t, "c", true, newRecorder()).(*TCP)
+		client := f.start(t, "c", roleClient, newRecorder()).(*TCP)
 		client.Send(request("c", "b", 1))
 		hb.waitCount(t, 1)
 		time.Sleep(time.Minute)
@@ -150,8 +150,8 @@ func TestDialsContinueThroughLongPartition(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		f.start(t, "b", false, newRecorder())
-		client := f.start(t, "c", true, newRecorder())
+		f.start(t, "b", roleMember, newRecorder())
+		client := f.start(t, "c", roleClient, newRecorder())
 		last, longest := time.Now(), time.Duration(0)
 		for range 100 {
 			client.Send(request("c", "b", 1))
@@ -168,12 +168,12 @@ func TestDialsContinueThroughLongPartition(t *testing.T) {
 func TestClosedConnectionIsRedialed(t *testing.T) {
 	f := newFabric(t)
 	ha, hb := newRecorder(), newRecorder()
-	a := f.start(t, "a", true, ha)
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleClient, ha)
+	f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 1))
 	hb.waitCount(t, 1)
 	f.stop(t, "b")
-	b := f.start(t, "b", false, newRecorder())
+	b := f.start(t, "b", roleMember, newRecorder())
 	eventually(t, "an answer after the restart", func() bool {
 		b.Send(grant("b", "a", 1))
 		ha.mu.Lock()
@@ -236,8 +236,8 @@ func TestMovedPeerIsDialedAtOnce(t *testing.T) {
 			return pipes(ctx, to)
 		}
 		hb, hc := newRecorder(), newRecorder()
-		f.start(t, "b", false, hb)
-		c := f.start(t, "c", true, hc)
+		f.start(t, "b", roleMember, hb)
+		c := f.start(t, "c", roleClient, hc)
 		for i, old := range []string{refuses, hangs} {
 			c.SetPeers(map[string]string{"b": old})
 			c.Send(request("c", "b", i))
@@ -258,8 +258,8 @@ func TestRemovedPeersLeaveNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		ha, hb := newRecorder(), newRecorder()
-		a := f.start(t, "a", false, ha).(*TCP)
-		f.start(t, "b", false, hb).Send(request("b", "a", 1))
+		a := f.start(t, "a", roleMember, ha).(*TCP)
+		f.start(t, "b", roleMember, hb).Send(request("b", "a", 1))
 		ha.hasNow(t, 1)
 		before := runtime.NumGoroutine()
 		const rounds = 1000
@@ -288,7 +288,7 @@ func TestInboundConnectionSkipsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		ha := newRecorder()
-		a, b := f.start(t, "a", false, ha), f.start(t, "b", false, newRecorder())
+		a, b := f.start(t, "a", roleMember, ha), f.start(t, "b", roleMember, newRecorder())
 		f.list("b", "127.0.0.1:1")
 		a.Send(request("a", "b", 1))
 		synctest.Wait()
@@ -343,7 +343,7 @@ func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
 			return delayed(pipes, roundTrip)(ctx, to)
 		}
 		hb, hc := newRecorder(), newRecorder()
-		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, hc)
+		b, c := f.start(t, "b", roleMember, hb), f.start(t, "c", roleClient, hc)
 		began := time.Now()
 		c.Send(request("c", "b", 1))
 		hb.waitCount(t, 1)
@@ -369,8 +369,8 @@ func TestIdleClientBacksOff(t *testing.T) {
 			}
 			return pipes(ctx, to)
 		}
-		b := f.start(t, "b", false, newRecorder()).(*TCP)
-		c := f.start(t, "c", true, newRecorder()).(*TCP)
+		b := f.start(t, "b", roleMember, newRecorder()).(*TCP)
+		c := f.start(t, "c", roleClient, newRecorder()).(*TCP)
 		c.Send(request("c", "b", 1))
 		c.SetIdle(true)
 		outage := func(d time.Duration) (dials uint64) {
@@ -405,8 +405,8 @@ func TestIdleClientDialsNoSecondConnection(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.Silence = time.Second
 		hb := newRecorder()
-		f.start(t, "b", false, hb) // It never replies.
-		c := f.start(t, "c", true, newRecorder()).(*TCP)
+		f.start(t, "b", roleMember, hb) // It never replies.
+		c := f.start(t, "c", roleClient, newRecorder()).(*TCP)
 		c.SetIdle(true)
 		expectDials := func(want uint64, when string) {
 			t.Helper()

@@ -71,7 +71,7 @@ func (f *tcpFabric) connectClient(t *testing.T, client, member string) net.Conn 
 // fabric creates transports of one kind that can reach each other.
 type fabric interface {
 	// start returns a started transport. A client accepts no connections.
-	start(t *testing.T, name string, client bool, h Handler) Transport
+	start(t *testing.T, name string, as role, h Handler) Transport
 	// stop closes a transport, so that its name can start again at another address.
 	stop(t *testing.T, name string)
 }
@@ -105,7 +105,7 @@ type tcpFabric struct {
 }
 
 // prepare issues credentials for a node that has none yet.
-func (f *tcpFabric) prepare(t *testing.T, name string, client bool) {
+func (f *tcpFabric) prepare(t *testing.T, name string, as role) {
 	t.Helper()
 	if f.watch[name] == nil {
 		f.watch[name] = mtls.NewWatcher(nil)
@@ -117,7 +117,7 @@ func (f *tcpFabric) prepare(t *testing.T, name string, client bool) {
 		f.ca = testca.New(t)
 	}
 	issue := f.ca.Member
-	if client {
+	if as == roleClient {
 		issue = f.ca.Client
 	}
 	f.creds[name] = f.ca.Credentials(issue("test", name))
@@ -131,13 +131,13 @@ func (f *tcpFabric) list(name, addr string) {
 	}
 }
 
-func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Transport {
+func (f *tcpFabric) start(t *testing.T, name string, as role, h Handler) Transport {
 	t.Helper()
 	cfg := TCPConfig{Name: name, Cluster: "test", Peers: f.addrs, Resolver: f.hosts, Seed: f.seed, Limits: f.lim}
 	f.seed++
-	f.prepare(t, name, client)
+	f.prepare(t, name, as)
 	cfg.TLS, cfg.Watch = f.creds[name], f.watch[name]
-	if !client {
+	if as == roleMember {
 		p := f.listen(t, PortConfig{Handshake: f.lim.Handshake, TLS: cfg.TLS, Watch: cfg.Watch})
 		cfg.Port = p
 		f.mu.Lock()
@@ -153,7 +153,7 @@ func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Tra
 		t.Fatal(err)
 	}
 	f.live[name] = tr
-	if !client {
+	if as == roleMember {
 		f.list(name, cfg.Port.Addr().String())
 	}
 	t.Cleanup(func() { f.stop(t, name) })
@@ -236,7 +236,7 @@ type memoryFabric struct {
 	live map[string]Transport
 }
 
-func (f *memoryFabric) start(t *testing.T, name string, _ bool, h Handler) Transport {
+func (f *memoryFabric) start(t *testing.T, name string, _ role, h Handler) Transport {
 	t.Helper()
 	tr := f.join(name)
 	if err := tr.Start(h); err != nil {

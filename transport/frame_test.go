@@ -57,8 +57,8 @@ func TestCorruptFrameCausesReconnect(t *testing.T) {
 		return noisyConn{conn, &damage}, err
 	}
 	hb := newRecorder()
-	b := f.start(t, "b", false, hb)
-	a := f.start(t, "a", false, newRecorder())
+	b := f.start(t, "b", roleMember, hb)
+	a := f.start(t, "a", roleMember, newRecorder())
 	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
 	damage.Store(true)

@@ -44,7 +44,7 @@ func helloOf(r role, name string) hello {
 func TestHelloMustMatchCertificate(t *testing.T) {
 	f := newSecureFabric(t)
 	hb := newRecorder()
-	f.start(t, "b", false, hb)
+	f.start(t, "b", roleMember, hb)
 	f.list("a", "127.0.0.1:1")
 	ca := f.ca
 	for name, c := range map[string]struct {
@@ -86,9 +86,9 @@ func TestHelloMustMatchCertificate(t *testing.T) {
 func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 	f := newSecureFabric(t)
 	ha, hb := newRecorder(), newRecorder()
-	f.start(t, "b", false, hb)
+	f.start(t, "b", roleMember, hb)
 	f.tls = false
-	a := f.start(t, "a", false, ha)
+	a := f.start(t, "a", roleMember, ha)
 	a.Send(request("a", "b", 1))
 	eventually(t, "b to refuse plain", func() bool { return f.watch["b"].Stats()[mtls.ReasonPlain] > 0 })
 	eventually(t, "b's port to count the refusal", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
@@ -112,8 +112,8 @@ func testRemovedCAClosesConnections(t *testing.T) {
 	f.tls = true
 	f.lim.Handshake = time.Second
 	ha, hb, hc := newRecorder(), newRecorder(), newRecorder()
-	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
-	f.start(t, "c", false, hc)
+	a, b := f.start(t, "a", roleMember, ha), f.start(t, "b", roleMember, hb)
+	f.start(t, "c", roleMember, hc)
 	next := testca.New(t)
 	both := append(append([]byte(nil), f.ca.PEM...), next.PEM...)
 	replace := func(name string, roots []byte, p testca.Pair) {
@@ -154,7 +154,7 @@ func TestStalledHandshakeDoesNotDelayRevocation(t *testing.T) {
 		f := newVirtualFabric()
 		f.tls = true
 		f.lim.Handshake = 5 * time.Second
-		f.start(t, "b", false, newRecorder())
+		f.start(t, "b", roleMember, newRecorder())
 		conn := tls.Client(pipeTo(f.ports["b"]), testca.InsecureConfig(t, f.ca.Member("test", "a"), mtls.Protocol))
 		defer conn.Close()
 		next := testca.New(t)
@@ -189,8 +189,8 @@ func TestMemberStopsWhileAnIdleClientReplacesItsConnection(t *testing.T) {
 			return dial(ctx, to)
 		}
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
-		f.start(t, "x", true, newRecorder()).Send(request("x", "b", 1))
+		f.start(t, "b", roleMember, hb)
+		f.start(t, "x", roleClient, newRecorder()).Send(request("x", "b", 1))
 		hb.hasNow(t, 1)
 		f.live["x"].SetIdle(true)
 		unreachable.Store(true)
@@ -202,7 +202,7 @@ func TestMemberStopsWhileAnIdleClientReplacesItsConnection(t *testing.T) {
 		f.stop(t, "b")
 		unreachable.Store(false)
 		time.Sleep(2 * time.Second)
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		f.live["x"].Send(request("x", "b", 2))
 		hb.waitCount(t, 2)
 	})
@@ -212,7 +212,7 @@ func TestMemberStopsWhileAnIdleClientReplacesItsConnection(t *testing.T) {
 // must still learn of the refusal and report the peer as down.
 func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	f := newSecureFabric(t)
-	f.start(t, "b", false, newRecorder())
+	f.start(t, "b", roleMember, newRecorder())
 	other := testca.New(t)
 	p := other.Client("test", "x")
 	creds, err := mtls.New(append(append([]byte(nil), f.ca.PEM...), other.PEM...), p.Cert, p.Key)
@@ -221,7 +221,7 @@ func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	}
 	f.creds["x"] = creds
 	hx := newRecorder()
-	f.start(t, "x", true, hx).Send(request("x", "b", 1))
+	f.start(t, "x", roleClient, hx).Send(request("x", "b", 1))
 	hx.wait(t, "the hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
 	eventually(t, "x to report that b rejects its certificate", func() bool { return f.watch["x"].Stats()[mtls.ReasonRejected] > 0 })
 	eventually(t, "b to count its refusal", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
@@ -236,9 +236,9 @@ func TestExpiredCertificateClosesConnection(t *testing.T) {
 				f.tls = true
 				f.lim = Limits{}
 				hb := newRecorder()
-				b := f.start(t, "b", false, hb)
+				b := f.start(t, "b", roleMember, hb)
 				f.creds["x"] = f.ca.Credentials(f.ca.Client("test", "x", testca.ValidFor(validFor)))
-				x := f.start(t, "x", true, newRecorder())
+				x := f.start(t, "x", roleClient, newRecorder())
 				x.Send(request("x", "b", 1))
 				hb.hasNow(t, 1)
 				time.Sleep(validFor)
@@ -274,8 +274,8 @@ func TestBothEndsReportMismatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFabric(t)
 			ha, hb := newRecorder(), newRecorder()
-			a := f.start(t, "a", false, ha)
-			f.start(t, "b", false, hb)
+			a := f.start(t, "a", roleMember, ha)
+			f.start(t, "b", roleMember, hb)
 			c.change(f, f.live["b"])
 			to := "b"
 			if c.kind == MismatchName {
@@ -312,8 +312,8 @@ func TestMemberWithoutAnAddressIsNotDialed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
-		a := f.start(t, "a", false, newRecorder())
+		f.start(t, "b", roleMember, hb)
+		a := f.start(t, "a", roleMember, newRecorder())
 		a.Send(request("a", "b", 1))
 		hb.hasNow(t, 1)
 		f.list("b", "")
@@ -330,9 +330,9 @@ func TestClientIsDisconnectedWhenItsNameIsListed(t *testing.T) {
 		f := newVirtualFabric()
 		f.tls = true
 		hb := newRecorder()
-		b := f.start(t, "b", false, hb)
-		for name, client := range map[string]bool{"a": false, "x": true, "y": true} {
-			f.start(t, name, client, newRecorder()).Send(request(name, "b", 1))
+		b := f.start(t, "b", roleMember, hb)
+		for name, as := range map[string]role{"a": roleMember, "x": roleClient, "y": roleClient} {
+			f.start(t, name, as, newRecorder()).Send(request(name, "b", 1))
 		}
 		hb.hasNow(t, 3)
 		f.list("x", "127.0.0.1:1")

@@ -69,8 +69,8 @@ func TestHostileConnectionsAreClosed(t *testing.T) {
 				f.lim.Handshake, f.lim.Read = 300*time.Millisecond, 300*time.Millisecond
 			}
 			hb := newRecorder()
-			f.start(t, "b", false, hb)
-			a := f.start(t, "a", false, newRecorder())
+			f.start(t, "b", roleMember, hb)
+			a := f.start(t, "a", roleMember, newRecorder())
 			a.Send(request("a", "b", 0))
 			hb.waitCount(t, 1)
 			conns := make(map[string]net.Conn)
@@ -101,7 +101,7 @@ func TestHostileConnectionsAreClosed(t *testing.T) {
 func TestMisaddressedMessagesAreDropped(t *testing.T) {
 	f := newFabric(t)
 	hb := newRecorder()
-	b := f.start(t, "b", false, hb)
+	b := f.start(t, "b", roleMember, hb)
 	out := slices.Concat(opening(t, clientHello("x", "b")), framesOf(t, grant("x", "b", 1)), framesOf(t, request("y", "c", 2)))
 	dialPort(t, f.ports["b"], string(out))
 	if got := hb.waitCount(t, 1); len(got) != 1 || got[0] != request("x", "b", 2) {
@@ -115,7 +115,7 @@ func TestMisaddressedMessagesAreDropped(t *testing.T) {
 // Beyond the limit the oldest connection is closed. Replies go to the newest one.
 func TestConnectionsPerNameAreLimited(t *testing.T) {
 	f := newFabric(t)
-	b := f.start(t, "b", false, newRecorder())
+	b := f.start(t, "b", roleMember, newRecorder())
 	var conns []net.Conn
 	const limit = 8
 	for i := range limit + 2 {
@@ -147,7 +147,7 @@ func TestPeerThatNeverReadsIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.Write = 100 * time.Millisecond
-		b := f.start(t, "b", false, newRecorder())
+		b := f.start(t, "b", roleMember, newRecorder())
 		f.connectClient(t, "x", "b")
 		synctest.Wait()
 		b.Send(grant("b", "x", 1))
@@ -183,9 +183,9 @@ func (h *talker) Deliver(m node.Message) {
 func TestLargeReplyBurstIsFlushedEarly(t *testing.T) {
 	f := newFabric(t)
 	asker, h := newRecorder(), &talker{newRecorder(), make(chan Transport, 1)}
-	h.tr <- f.start(t, "b", false, h)
+	h.tr <- f.start(t, "b", roleMember, h)
 	release := h.blockDeliver(t)
-	f.start(t, "x", true, asker).Send(request("x", "b", 1))
+	f.start(t, "x", roleClient, asker).Send(request("x", "b", 1))
 	asker.waitCount(t, 1)
 	release()
 	asker.waitCount(t, 500)
@@ -197,8 +197,8 @@ func TestIdleConnectionStaysOpen(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.Handshake, f.lim.Read = 50*time.Millisecond, 50*time.Millisecond
 		hb, hc := newRecorder(), newRecorder()
-		b := f.start(t, "b", false, hb)
-		client := f.start(t, "c", true, hc)
+		b := f.start(t, "b", roleMember, hb)
+		client := f.start(t, "c", roleClient, hc)
 		client.Send(request("c", "b", 1))
 		x := f.connectClient(t, "x", "b")
 		send := func(bytes []byte) {
@@ -233,8 +233,8 @@ func TestQueuedMessagesAreBatched(t *testing.T) {
 		return f.dialLoopback(ctx, to)
 	}
 	hb := newRecorder()
-	a := f.start(t, "a", false, newRecorder())
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleMember, newRecorder())
+	f.start(t, "b", roleMember, hb)
 	for i := range 1000 {
 		a.Send(request("a", "b", i))
 	}
@@ -251,7 +251,7 @@ func TestIncompleteFrameTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.Handshake, f.lim.Read = 300*time.Millisecond, 300*time.Millisecond
-		f.start(t, "b", false, newRecorder())
+		f.start(t, "b", roleMember, newRecorder())
 		for name, first := range map[string]string{"hello": preamble, "frame": string(opening(t, clientHello("x", "b")))} {
 			c := pipeTo(f.ports["b"])
 			go func() { _, _ = io.Copy(io.Discard, c) }() // Discard b's hello.
@@ -274,13 +274,13 @@ func TestStaleMessagesAreNotSent(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.QueueAge = 30 * time.Millisecond
 		ha, hb := newRecorder(), newRecorder()
-		a := f.start(t, "a", false, ha)
-		f.start(t, "b", false, newRecorder())
+		a := f.start(t, "a", roleMember, ha)
+		f.start(t, "b", roleMember, newRecorder())
 		f.stop(t, "b")
 		a.Send(request("a", "b", 1))
 		ha.wait(t, "a refusal", func(r *recorder) bool { return r.refused["b"] > 0 })
 		time.Sleep(2 * f.lim.QueueAge)
-		f.start(t, "b", false, hb)
+		f.start(t, "b", roleMember, hb)
 		eventually(t, "the reconnect", func() bool { return a.Stats().Outbound == 1 })
 		a.Send(request("a", "b", 2))
 		if got := hb.waitCount(t, 1); got[0].ID.Counter != 2 {
@@ -296,9 +296,9 @@ func TestGossipFromClientIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newVirtualFabric()
 		hb := newRecorder()
-		b := f.start(t, "b", false, hb)
-		for name, client := range map[string]bool{"member": false, "client": true} {
-			f.start(t, name, client, newRecorder()).Send(node.Message{Type: node.MsgGossip, From: name, To: "b", Payload: "p"})
+		b := f.start(t, "b", roleMember, hb)
+		for name, as := range map[string]role{"member": roleMember, "client": roleClient} {
+			f.start(t, name, as, newRecorder()).Send(node.Message{Type: node.MsgGossip, From: name, To: "b", Payload: "p"})
 		}
 		synctest.Wait()
 		if got := hb.copy().messages; len(got) != 1 || got[0].From != "member" || b.Stats().Misaddressed != 1 {

@@ -150,8 +150,8 @@ func TestClientCannotClaimADirectoryOrReply(t *testing.T) {
 		f := newVirtualFabric()
 		f.tls = true
 		h := newRecorder()
-		b := f.start(t, "b", false, h)
-		member, client := f.start(t, "m", false, newRecorder()), f.start(t, "x", true, newRecorder())
+		b := f.start(t, "b", roleMember, h)
+		member, client := f.start(t, "m", roleMember, newRecorder()), f.start(t, "x", roleClient, newRecorder())
 		hello := sample(node.MsgMembership)
 		hello.From, hello.Directory = "m", 7
 		member.Send(hello)

@@ -16,8 +16,8 @@ import (
 func TestDisconnectedPeerIsReported(t *testing.T) {
 	f := newFabric(t)
 	hb := newRecorder()
-	a := f.start(t, "a", true, newRecorder())
-	f.start(t, "b", false, hb)
+	a := f.start(t, "a", roleClient, newRecorder())
+	f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 1))
 	hb.waitCount(t, 1)
 	if gone := hb.copy().gone; len(gone) > 0 {
@@ -65,10 +65,10 @@ func blackHole(t *testing.T) string {
 func TestCloseIsPrompt(t *testing.T) {
 	f := newFabric(t)
 	hb := newRecorder()
-	f.start(t, "b", false, hb)
+	f.start(t, "b", roleMember, hb)
 	f.list("hole", blackHole(t))
 	f.list("down", "127.0.0.1:1")
-	a := f.start(t, "a", false, newRecorder())
+	a := f.start(t, "a", roleMember, newRecorder())
 	for _, to := range []string{"b", "hole", "down"} {
 		a.Send(request("a", to, 1))
 	}
@@ -112,7 +112,7 @@ func TestCloseDeliversMessagesInFlight(t *testing.T) {
 	f := newFabric(t)
 	f.lim.Drain = time.Minute
 	ha, hb := newRecorder(), newRecorder()
-	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
+	a, b := f.start(t, "a", roleMember, ha), f.start(t, "b", roleMember, hb)
 	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
 	releaseA, releaseB := ha.blockDeliver(t), hb.blockDeliver(t)
@@ -148,8 +148,8 @@ func TestCloseDeliversQueuedMessages(t *testing.T) {
 		const queued = 1000
 		f := newVirtualFabric()
 		hb := newRecorder()
-		a := f.start(t, "a", false, newRecorder())
-		f.start(t, "b", false, hb)
+		a := f.start(t, "a", roleMember, newRecorder())
+		f.start(t, "b", roleMember, hb)
 		release := hb.blockDeliver(t)
 		// The first message blocks the receiver, and the second message blocks the writer.
 		for i := range 2 {
@@ -195,8 +195,8 @@ func TestCloseFlushesSilentConnection(t *testing.T) {
 			return pipes(ctx, to)
 		}
 		hb := newRecorder()
-		f.start(t, "b", false, hb)
-		c := f.start(t, "c", true, newRecorder())
+		f.start(t, "b", roleMember, hb)
+		c := f.start(t, "c", roleClient, newRecorder())
 		c.Send(request("c", "b", 1))
 		hb.waitCount(t, 1)
 		time.Sleep(2 * f.lim.Silence)

@@ -87,7 +87,7 @@ func FuzzDeliver(f *testing.F) {
 	f.Add(prefixState + message(msgPushPull, fields{"Nodes": 1}) + encode(alive("b", fields{"Name": "b", "Meta": "v\na\n1"})))
 	f.Fuzz(func(t *testing.T, payload string) {
 		synctest.Test(t, func(t *testing.T) {
-			a := newCluster(t, "a", "b").start("a")
+			a := join(newNetwork(t, "a", "b"), "a")
 			synctest.Wait()
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)

@@ -17,12 +17,13 @@ import (
 
 const (
 	testTTL = 3 * time.Second
-	// settleTime is ample for any news to reach every member. It is virtual time.
-	settleTime = 20 * testTTL
+	// spreadTime is ample for any news to reach every member. It is virtual time.
+	spreadTime = 20 * testTTL
 )
 
-// cluster connects members in memory. It must be used inside a synctest bubble.
-type cluster struct {
+// network delivers the payloads of gossip in memory, and records what the members send and report.
+// It must be used inside a synctest bubble.
+type network struct {
 	t     *testing.T
 	names []string
 
@@ -35,72 +36,74 @@ type cluster struct {
 	largest  int                        // bytes of the largest payload
 }
 
-func startCluster(t *testing.T, names ...string) *cluster {
+// startAll joins all names to a new network, and waits until they know each other.
+func startAll(t *testing.T, names ...string) *network {
 	t.Helper()
-	c := newCluster(t, names...)
+	net := newNetwork(t, names...)
 	for _, name := range names {
-		c.start(name)
+		join(net, name)
 	}
-	time.Sleep(settleTime)
-	return c
+	time.Sleep(spreadTime)
+	return net
 }
 
-func newCluster(t *testing.T, names ...string) *cluster {
-	return &cluster{
+func newNetwork(t *testing.T, names ...string) *network {
+	return &network{
 		t: t, names: names, version: "v1",
 		members: make(map[string]*Gossip), reported: make(map[string]int), sent: make(map[string]int),
 	}
 }
 
-func (c *cluster) locked(f func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (net *network) locked(f func()) {
+	net.mu.Lock()
+	defer net.mu.Unlock()
 	f()
 }
 
-func (c *cluster) start(name string) *Gossip {
-	c.t.Helper()
+// join starts the gossip of one member on a network.
+func join(net *network, name string) *Gossip {
+	net.t.Helper()
 	g, err := Start(Config{
-		Name: name, Members: c.names, TTL: testTTL,
+		Name: name, Members: net.names, TTL: testTTL,
 		Metadata: func() (m Metadata) {
-			c.locked(func() { m = Metadata{Version: c.version, Addr: name + ":7970", CertExpiry: time.Unix(2e9, 0).UTC()} })
+			net.locked(func() { m = Metadata{Version: net.version, Addr: name + ":7970", CertExpiry: time.Unix(2e9, 0).UTC()} })
 			return m
 		},
-		Send:   func(to, payload string) { c.send(name, to, payload) },
-		OnDown: func(name string) { c.locked(func() { c.reported[name]++ }) },
+		Send:   func(to, payload string) { net.send(name, to, payload) },
+		OnDown: func(name string) { net.locked(func() { net.reported[name]++ }) },
 	})
 	if err != nil {
-		c.t.Fatal(err)
+		net.t.Fatal(err)
 	}
-	c.t.Cleanup(g.Close)
-	c.locked(func() { c.members[name] = g })
+	net.t.Cleanup(g.Close)
+	net.locked(func() { net.members[name] = g })
 	return g
 }
 
-func (c *cluster) send(from, to, payload string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.sent[to]++
-	c.largest = max(c.largest, len(payload))
-	if g := c.members[to]; g != nil && (c.cut == nil || !c.cut(from, to)) {
+func (net *network) send(from, to, payload string) {
+	net.mu.Lock()
+	defer net.mu.Unlock()
+	net.sent[to]++
+	net.largest = max(net.largest, len(payload))
+	if g := net.members[to]; g != nil && (net.cut == nil || !net.cut(from, to)) {
 		time.AfterFunc(time.Millisecond, func() { g.Receive(from, payload) })
 	}
 }
 
-func (c *cluster) partition(cut func(from, to string) bool) { c.locked(func() { c.cut = cut }) }
+func (net *network) partition(cut func(from, to string) bool) { net.locked(func() { net.cut = cut }) }
 
-func (c *cluster) count(counts map[string]int, name string) (n int) {
-	c.locked(func() { n = counts[name] })
+func (net *network) count(counts map[string]int, name string) (n int) {
+	net.locked(func() { n = counts[name] })
 	return n
 }
 
 // wantAllAlive checks that every member sees every member.
-func (c *cluster) wantAllAlive() {
-	c.t.Helper()
-	for observer, g := range c.members {
-		for _, name := range c.names {
+func (net *network) wantAllAlive() {
+	net.t.Helper()
+	for observer, g := range net.members {
+		for _, name := range net.names {
 			if m := g.Member(name); !m.Alive || m.Relayed || !m.DownSince.IsZero() {
-				c.t.Fatalf("%s sees %s as %+v, want it alive", observer, name, m)
+				net.t.Fatalf("%s sees %s as %+v, want it alive", observer, name, m)
 			}
 		}
 	}
@@ -116,13 +119,13 @@ func numbered(n int, prefix string) []string {
 
 func TestMetadataReachesAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "site/a", "site/b%2F") // memberlist would split these names.
+		net := startAll(t, "site/a", "site/b%2F") // memberlist would split these names.
 		for _, version := range []string{"v1", "v2"} {
-			c.locked(func() { c.version = version })
-			time.Sleep(settleTime)
-			for _, name := range c.names {
+			net.locked(func() { net.version = version })
+			time.Sleep(spreadTime)
+			for _, name := range net.names {
 				want := Metadata{Version: version, Addr: name + ":7970", CertExpiry: time.Unix(2e9, 0).UTC()}
-				if got := c.members["site/a"].Member(name); got != (Member{Metadata: want, Alive: true}) {
+				if got := net.members["site/a"].Member(name); got != (Member{Metadata: want, Alive: true}) {
 					t.Errorf("Member(%q) = %+v, want it alive with %+v", name, got, want)
 				}
 			}
@@ -132,43 +135,43 @@ func TestMetadataReachesAllMembers(t *testing.T) {
 
 func TestStoppedMemberIsReportedDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "b", "c")
+		net := startAll(t, "a", "b", "c")
 		stopped := time.Now()
-		c.members["c"].Close()
-		time.Sleep(settleTime)
-		m := c.members["a"].Member("c")
+		net.members["c"].Close()
+		time.Sleep(spreadTime)
+		m := net.members["a"].Member("c")
 		if delay := m.DownSince.Sub(stopped); m.Alive || m.Relayed || delay <= 0 || delay > 4*testTTL {
 			t.Errorf("a sees c as %+v, want it down within %v of %v", m, 4*testTTL, stopped)
 		}
 		if m.Addr != "c:7970" {
 			t.Errorf("Addr = %q, want the metadata to be retained", m.Addr)
 		}
-		if n := c.count(c.reported, "c"); n != 2 {
+		if n := net.count(net.reported, "c"); n != 2 {
 			t.Errorf("OnDown was called %d times, want once on each of a and b", n)
 		}
-		c.start("c")
-		time.Sleep(settleTime)
-		c.wantAllAlive()
+		join(net, "c")
+		time.Sleep(spreadTime)
+		net.wantAllAlive()
 	})
 }
 
 func TestMemberBehindBrokenLinkIsRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "b", "c")
-		c.partition(func(from, to string) bool { return from != "b" && to != "b" })
-		time.Sleep(settleTime)
-		if m := c.members["a"].Member("c"); !m.Alive || !m.Relayed {
+		net := startAll(t, "a", "b", "c")
+		net.partition(func(from, to string) bool { return from != "b" && to != "b" })
+		time.Sleep(spreadTime)
+		if m := net.members["a"].Member("c"); !m.Alive || !m.Relayed {
 			t.Errorf("a sees c as %+v, want it alive and relayed", m)
 		}
-		if m := c.members["b"].Member("c"); !m.Alive || m.Relayed {
+		if m := net.members["b"].Member("c"); !m.Alive || m.Relayed {
 			t.Errorf("b sees c as %+v, want it alive and not relayed", m)
 		}
-		if n := c.count(c.reported, "c"); n != 0 {
+		if n := net.count(net.reported, "c"); n != 0 {
 			t.Errorf("c was reported down %d times", n)
 		}
-		c.partition(nil)
-		time.Sleep(settleTime)
-		c.wantAllAlive()
+		net.partition(nil)
+		time.Sleep(spreadTime)
+		net.wantAllAlive()
 	})
 }
 
@@ -176,15 +179,15 @@ func TestMemberBehindBrokenLinkIsRelayed(t *testing.T) {
 // https://github.com/hashicorp/serf/issues/605
 func TestViewsMergeAfterLongPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "b", "c", "x", "y")
-		c.partition(func(from, to string) bool { return from < "x" != (to < "x") })
+		net := startAll(t, "a", "b", "c", "x", "y")
+		net.partition(func(from, to string) bool { return from < "x" != (to < "x") })
 		time.Sleep(5 * time.Minute)
-		if m := c.members["a"].Member("x"); m.Alive {
+		if m := net.members["a"].Member("x"); m.Alive {
 			t.Fatalf("a sees x as %+v across the partition", m)
 		}
-		c.partition(nil)
-		time.Sleep(settleTime)
-		c.wantAllAlive()
+		net.partition(nil)
+		time.Sleep(spreadTime)
+		net.wantAllAlive()
 	})
 }
 
@@ -192,55 +195,55 @@ func TestViewsMergeAfterLongPartition(t *testing.T) {
 // https://github.com/hashicorp/memberlist/issues/311
 func TestViewRecoversFromMassRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, numbered(15, "n")...)
+		net := startAll(t, numbered(15, "n")...)
 		for range 3 {
-			for _, name := range c.names {
-				c.members[name].Close()
+			for _, name := range net.names {
+				net.members[name].Close()
 				time.Sleep(time.Second / 3)
-				c.start(name)
+				join(net, name)
 			}
-			time.Sleep(settleTime)
-			c.wantAllAlive()
+			time.Sleep(spreadTime)
+			net.wantAllAlive()
 		}
 	})
 }
 
 func TestSetMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "b")
-		a := c.members["a"]
+		net := startAll(t, "a", "b")
+		a := net.members["a"]
 		a.SetMembers([]string{"a"})
 		if m := a.Member("b"); m != (Member{}) {
 			t.Errorf("a removed member is still %+v", m)
 		}
-		c.names = []string{"a", "b", "c"}
-		a.SetMembers(c.names)
-		c.members["b"].SetMembers(c.names)
-		c.start("c")
-		time.Sleep(settleTime)
-		c.wantAllAlive()
+		net.names = []string{"a", "b", "c"}
+		a.SetMembers(net.names)
+		net.members["b"].SetMembers(net.names)
+		join(net, "c")
+		time.Sleep(spreadTime)
+		net.wantAllAlive()
 	})
 }
 
 // The state of the largest cluster, with the longest names and metadata, must fit in one frame.
 func TestLargestStateFitsOneFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, numbered(transport.MaxMembers, strings.Repeat("n", transport.MaxNodeName-3))...)
-		g, other := c.start(c.names[0]), c.names[1]
+		net := newNetwork(t, numbered(transport.MaxMembers, strings.Repeat("n", transport.MaxNodeName-3))...)
+		g, other := join(net, net.names[0]), net.names[1]
 		metadata := Metadata{
 			Version: strings.Repeat("v", maxVersionBytes), Addr: strings.Repeat("a", maxAddrBytes), Secrets: strings.Repeat("s", maxSecretsBytes),
 		}
-		state := message(msgPushPull, fields{"Nodes": len(c.names) - 1})
-		for _, name := range c.names[1:] {
+		state := message(msgPushPull, fields{"Nodes": len(net.names) - 1})
+		for _, name := range net.names[1:] {
 			state += encode(alive(name, fields{"Name": name, "Meta": metadata.encode()}))
 		}
 		g.Receive(other, prefixState+state)
 		g.Receive(other, prefixState+message(msgPushPull, fields{})) // The reply has all members.
 		synctest.Wait()
 		const headerBytes = 512
-		c.locked(func() {
-			if c.largest < transport.MaxMembers*maxValueBytes || c.largest > transport.MaxFrame-headerBytes {
-				t.Errorf("the state has %d bytes, want all members within a frame of %d", c.largest, transport.MaxFrame)
+		net.locked(func() {
+			if net.largest < transport.MaxMembers*maxValueBytes || net.largest > transport.MaxFrame-headerBytes {
+				t.Errorf("the state has %d bytes, want all members within a frame of %d", net.largest, transport.MaxFrame)
 			}
 		})
 	})
@@ -248,19 +251,19 @@ func TestLargestStateFitsOneFrame(t *testing.T) {
 
 func TestPayloadsAreLimitedPerMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, "a", "b", "c")
-		a := c.start("a")
+		net := newNetwork(t, "a", "b", "c")
+		a := join(net, "a")
 		synctest.Wait()
 		for _, tt := range []struct {
 			from           string
 			pings, replies int
 		}{{"unlisted", 1, 0}, {"b", 1000, maxPayloadsPerRound}, {"c", 1, 1}} {
-			before := c.count(c.sent, tt.from)
+			before := net.count(net.sent, tt.from)
 			for range tt.pings {
 				a.Receive(tt.from, prefixPacket+message(msgPing, fields{"SeqNo": 1, "SourceNode": tt.from}))
 			}
 			synctest.Wait()
-			if got := c.count(c.sent, tt.from) - before; got != tt.replies {
+			if got := net.count(net.sent, tt.from) - before; got != tt.replies {
 				t.Errorf("%d pings from %s got %d replies, want %d", tt.pings, tt.from, got, tt.replies)
 			}
 		}
@@ -276,8 +279,8 @@ func alive(name string, changes fields) fields {
 
 func TestFalseAnnouncementsAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, "a", "b", "c")
-		a := c.start("a")
+		net := newNetwork(t, "a", "b", "c")
+		a := join(net, "a")
 		for _, f := range []fields{alive("b", nil), alive("invented", nil), alive("c", fields{"Port": 2})} {
 			a.Receive("b", prefixPacket+message(msgAlive, f))
 		}
@@ -291,14 +294,14 @@ func TestFalseAnnouncementsAreIgnored(t *testing.T) {
 func TestFalseDeathIsRefuted(t *testing.T) {
 	for _, incarnation := range []uint32{100, math.MaxUint32} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, "a", "b", "c")
-			c.members["a"].Receive("b", prefixPacket+message(msgDead, fields{"Incarnation": incarnation, "Node": "c", "From": "b"}))
+			net := startAll(t, "a", "b", "c")
+			net.members["a"].Receive("b", prefixPacket+message(msgDead, fields{"Incarnation": incarnation, "Node": "c", "From": "b"}))
 			synctest.Wait()
-			if c.members["a"].Member("c").Alive {
+			if net.members["a"].Member("c").Alive {
 				t.Fatal("the forged message had no effect, so the test proves nothing")
 			}
-			time.Sleep(2 * settleTime)
-			c.wantAllAlive()
+			time.Sleep(2 * spreadTime)
+			net.wantAllAlive()
 		})
 	}
 }
@@ -307,10 +310,10 @@ func TestFalseDeathIsRefuted(t *testing.T) {
 func TestCloseLeavesNoGoroutine(t *testing.T) {
 	for step := range time.Duration(12) {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, "a", "b", "c")
-			c.partition(func(from, to string) bool { return from == "c" || to == "c" })
+			net := startAll(t, "a", "b", "c")
+			net.partition(func(from, to string) bool { return from == "c" || to == "c" })
 			time.Sleep(step * testTTL / 10)
-			for _, g := range c.members {
+			for _, g := range net.members {
 				g.Close()
 			}
 			synctest.Wait()
@@ -320,9 +323,9 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 					t.Errorf("still running after Close:\n%s", stack)
 				}
 			}
-			reported := c.count(c.reported, "c")
-			time.Sleep(settleTime)
-			if c.count(c.reported, "c") != reported {
+			reported := net.count(net.reported, "c")
+			time.Sleep(spreadTime)
+			if net.count(net.reported, "c") != reported {
 				t.Error("OnDown was called after Close")
 			}
 		})

@@ -17,10 +17,10 @@ func TestSeriesOfMemberlistAreLabeled(t *testing.T) {
 		sink := metrics.NewInmemSink(24*time.Hour, 24*time.Hour)
 		setGlobalSink(t, sink)
 		defer setGlobalSink(t, &metrics.BlackholeSink{})
-		c := startCluster(t, "a", "b", "c")
+		net := startAll(t, "a", "b", "c")
 		for _, name := range []string{"c", "b", "a"} {
-			c.members[name].Close()
-			time.Sleep(settleTime)
+			net.members[name].Close()
+			time.Sleep(spreadTime)
 		}
 		interval := sink.Data()[0]
 		series := slices.Collect(maps.Keys(interval.Gauges))

@@ -16,7 +16,7 @@ func TestShortListOfVersionsIsDropped(t *testing.T) {
 	for _, versions := range []any{nil, 7, "", "\x01", []byte{1, 5, 2}, []byte{1, 5, 2, 0, 0}} {
 		for _, prefix := range []string{prefixState, prefixStateReply} {
 			synctest.Test(t, func(t *testing.T) {
-				a := newCluster(t, "a", "b").start("a")
+				a := join(newNetwork(t, "a", "b"), "a")
 				node := alive("b", fields{"Name": "b", "Vsn": versions})
 				a.Receive("b", prefixPacket+message(msgAlive, node))
 				a.Receive("b", prefix+message(msgPushPull, fields{"Nodes": 1})+encode(node))
@@ -56,11 +56,11 @@ func TestOnlyAcknowledgmentsOfSentPingsReachMemberlist(t *testing.T) {
 // In a small cluster, memberlist sometimes overlooks the only member that can relay a probe.
 func TestMemberStaysRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "b", "c")
-		c.partition(func(from, to string) bool { return from != "b" && to != "b" })
-		time.Sleep(settleTime)
+		net := startAll(t, "a", "b", "c")
+		net.partition(func(from, to string) bool { return from != "b" && to != "b" })
+		time.Sleep(spreadTime)
 		for second := range 600 {
-			if m := c.members["a"].Member("c"); !m.Alive || !m.Relayed {
+			if m := net.members["a"].Member("c"); !m.Alive || !m.Relayed {
 				t.Fatalf("after %d s, a sees c as %+v, want it alive and relayed", second, m)
 			}
 			time.Sleep(time.Second)
