@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 // In kubernetes/client-go#448, leases expired early or late because expiry was computed from the
@@ -41,7 +43,7 @@ func TestLeasesIgnoreWallClocks(t *testing.T) {
 				expectWaiting(t, next, "it is held")
 				freed := time.Now()
 				mustUnlock(t, held)
-				g := receive(t, next)
+				g := testutil.Receive(t, next)
 				if took := g.at.Sub(freed); g.err != nil || took > 2*oneWay {
 					t.Errorf("handoff took %v, %v; want at most two one-way delays", took, g.err)
 				}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -43,7 +44,7 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 		if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrClosed) {
 			t.Errorf("lock: %v, want ErrClosed", err)
 		}
-		if took := receive(t, closed); took >= testTTL/4 {
+		if took := testutil.Receive(t, closed); took >= testTTL/4 {
 			t.Errorf("Close took %v, as if it had waited for a holder", took)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/node"
 )
 
 // Each candidate calls Lead. Here an operator ends the first term, and the leader resigns in the

@@ -13,7 +13,7 @@ func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.inputs().Gossip = true })
 		defer w.close()
 		setLink := func(up bool) {
-			w.link("n01", "n03", up)
+			w.net.SetConnected("n01", "n03", up)
 			time.Sleep(time.Minute)
 		}
 		third := func() status.Member { return w.node(1).Status().Members[2] }

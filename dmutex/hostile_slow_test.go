@@ -71,7 +71,7 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	receive(t, lost.Context().Done())
+	testutil.Receive(t, lost.Context().Done())
 	mustUnlock(t, mustLock(t, nodes[0].Mutex("x")))
 	for _, n := range nodes {
 		testutil.Eventually(t, n.Name()+" to refuse it again", func() bool { return snapshot(n).Refused[mtls.ReasonUnknownCA] > 1 })

@@ -304,7 +304,7 @@ func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
 	for name := range peers {
 		hello := node.Message{Type: node.MsgKeepAlive, From: "x", To: name, FromIncarnation: own, Sent: 1, Timestamp: 1}
 		client.Send(hello) // The member refuses this message, and its reply reveals the right settings.
-		m := receive(t, h.messages)
+		m := testutil.Receive(t, h.messages)
 		higher := node.Incarnation{Start: m.FromIncarnation.Start + 1, Random: 1}
 		for i := range 2000 {
 			lie := node.Message{

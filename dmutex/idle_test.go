@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -20,7 +21,7 @@ func holdIdle(t *testing.T, n *Node, count int, opt Option) (leases []*Lease) {
 		time.Sleep(time.Millisecond)
 	}
 	for _, result := range results {
-		r := receive(t, result)
+		r := testutil.Receive(t, result)
 		if r.err != nil {
 			t.Fatal(r.err)
 		}

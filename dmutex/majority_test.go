@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 // When a whole path of the tree is down, no tree quorum is left. The other four members must grant
@@ -17,12 +19,12 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
-		held := mustLock(t, w.node(3).Mutex(unrotated("held")))
+		held := mustLock(t, w.node(3).Mutex(testutil.Unrotated("held")))
 		before, err := held.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		free := mustLock(t, w.node(5).Mutex(unrotated("free")))
+		free := mustLock(t, w.node(5).Mutex(testutil.Unrotated("free")))
 		last, err := free.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -30,10 +32,10 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 		mustUnlock(t, free)
 		time.Sleep(2 * time.Second)
 		for _, name := range []string{"n04", "n02", "n01"} {
-			w.crash(name)
+			w.hosts.Crash(name)
 		}
 		begin := time.Now()
-		lease := mustLock(t, w.node(6).Mutex(unrotated("free")))
+		lease := mustLock(t, w.node(6).Mutex(testutil.Unrotated("free")))
 		if took := time.Since(begin); took > 3*time.Second {
 			t.Errorf("a free lock took %v with 4, 2 and 1 killed, want at most one lease TTL", took)
 		}
@@ -46,7 +48,7 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 			t.Errorf("the lease from a tree quorum ended with %v, want it to continue by majority", err)
 		}
 		mustUnlock(t, held)
-		again := mustLock(t, w.node(7).Mutex(unrotated("held")))
+		again := mustLock(t, w.node(7).Mutex(testutil.Unrotated("held")))
 		if token, err := again.Token(t.Context()); err != nil || token <= before {
 			t.Errorf("token %d, %v; want one above %d", token, err, before)
 		}
@@ -58,7 +60,7 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 		// Wait until the startup wait is over and all votes are for the tree again.
 		time.Sleep(12 * time.Second)
 		sent := lockMessages(slices.Collect(maps.Values(w.hosts.Running())))
-		mustUnlock(t, mustLock(t, w.node(7).Mutex(unrotated("free"))))
+		mustUnlock(t, mustLock(t, w.node(7).Mutex(testutil.Unrotated("free"))))
 		time.Sleep(time.Second)
 		if got := lockMessages(slices.Collect(maps.Values(w.hosts.Running()))) - sent; got != 6 {
 			t.Errorf("a lock costs %d messages after the three returned, want 6", got)
@@ -73,33 +75,33 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
-		small := mustLock(t, w.node(1).Mutex(unrotated("x"))) // The quorum is the path {4, 2, 1}.
+		small := mustLock(t, w.node(1).Mutex(testutil.Unrotated("x"))) // The quorum is the path {4, 2, 1}.
 		split := func(up bool) {
 			for _, a := range []string{"n01", "n02", "n04"} {
 				for _, b := range []string{"n03", "n05", "n06", "n07"} {
-					w.link(a, b, up)
+					w.net.SetConnected(a, b, up)
 				}
 			}
 		}
 		split(false)
 		acquired := make(chan time.Time, 1)
 		go func() {
-			lease := mustLock(t, w.node(7).Mutex(unrotated("x")))
+			lease := mustLock(t, w.node(7).Mutex(testutil.Unrotated("x")))
 			acquired <- time.Now()
 			time.Sleep(20 * time.Second)
 			mustUnlock(t, lease)
 		}()
-		receive(t, small.Context().Done())
+		testutil.Receive(t, small.Context().Done())
 		notified := time.Now()
-		if at := receive(t, acquired); at.Before(notified) {
+		if at := testutil.Receive(t, acquired); at.Before(notified) {
 			t.Errorf("the majority had the lock %v before the path's holder was notified of its loss", notified.Sub(at))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := w.node(2).Mutex(unrotated("x")).Lock(ctx); !errors.Is(err, ErrNoQuorum) {
+		if _, err := w.node(2).Mutex(testutil.Unrotated("x")).Lock(ctx); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("lock on the side without a majority: %v, want ErrNoQuorum", err)
 		}
 		split(true)
-		mustUnlock(t, mustLock(t, w.node(2).Mutex(unrotated("x"))))
+		mustUnlock(t, mustLock(t, w.node(2).Mutex(testutil.Unrotated("x"))))
 	})
 }

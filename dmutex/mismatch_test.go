@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -80,7 +81,7 @@ func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 		if _, err := w.node(3).Mutex("x").Lock(ctx); !errors.Is(err, ErrConfigMismatch) {
 			t.Errorf("the member whose lease TTL is short: %v, want ErrConfigMismatch", err)
 		}
-		for _, err := range []error{receive(t, waiting).err, receive(t, waitingClient).err} {
+		for _, err := range []error{testutil.Receive(t, waiting).err, testutil.Receive(t, waitingClient).err} {
 			if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrBusy) {
 				t.Errorf("a waiter while the holder is paused: %v, want ErrBusy at the deadline", err)
 			}
@@ -90,7 +91,7 @@ func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 		if left <= 0 {
 			t.Error("the lease ended during a pause of half the lease TTL")
 		}
-		receive(t, resumed)
+		testutil.Receive(t, resumed)
 		time.Sleep(time.Minute)
 		if held.Remaining() < 20*time.Second {
 			t.Errorf("remaining %v a minute after the pause, want at least 20s", held.Remaining())

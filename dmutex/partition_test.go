@@ -37,7 +37,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 				defer w.close()
 				a := w.client("a")
 				for _, m := range cut {
-					w.link("b", m, false)
+					w.net.SetConnected("b", m, false)
 				}
 				b := w.client("b")
 				r := testutil.NewResource(t)
@@ -45,17 +45,17 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 				go func() {
 					defer close(done)
 					for range visits {
-						if err := visit(context.Background(), r, a.Mutex(unrotated("x")), time.Millisecond); err != nil {
+						if err := visit(context.Background(), r, a.Mutex(testutil.Unrotated("x")), time.Millisecond); err != nil {
 							t.Errorf("a: %v", err)
 						}
 					}
 				}()
 				byMajority := 0
 				for range visits {
-					lease := mustLock(t, b.Mutex(unrotated("x")))
+					lease := mustLock(t, b.Mutex(testutil.Unrotated("x")))
 					leave := r.Enter("b")
 					var by quorum.Set
-					for _, m := range w.tap.granters("b", unrotated("x")) {
+					for _, m := range w.tap.Granters("b", testutil.Unrotated("x")) {
 						if slices.Contains(cut, m) {
 							t.Fatalf("b holds by %s, which it does not reach", m)
 						}
@@ -70,7 +70,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 					leave()
 					mustUnlock(t, lease)
 				}
-				receive(t, done)
+				testutil.Receive(t, done)
 				t.Logf("%v; b held by a majority without a quorum of the tree %d times", r.Visits(), byMajority)
 				if r.Visits()["a"] != visits || r.Visits()["b"] != visits {
 					t.Errorf("visits %v, want %d each", r.Visits(), visits)
@@ -109,7 +109,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 				set := func(see func(a, b, n int) bool) {
 					for a := range c.members {
 						for b := range a {
-							w.link(w.peers[a].Name, w.peers[b].Name, see(a, b, c.members))
+							w.net.SetConnected(w.peers[a].Name, w.peers[b].Name, see(a, b, c.members))
 						}
 					}
 				}
@@ -118,7 +118,7 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 					nodes = append(nodes, w.node(i+1))
 				}
 				r := testutil.NewResource(t)
-				stop := visitors(t, r, unrotated("x"), 300*time.Millisecond, 10*time.Second, nodes...)
+				stop := visitors(t, r, testutil.Unrotated("x"), 300*time.Millisecond, 10*time.Second, nodes...)
 				time.Sleep(5 * time.Second)
 				var broken, whole time.Duration
 				inBroken := 0
@@ -233,7 +233,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 		locks := func(count int) (took []time.Duration) {
 			for i := range count {
 				begin := time.Now()
-				mustUnlock(t, mustLock(t, n.Mutex(unrotated(fmt.Sprint(i)))))
+				mustUnlock(t, mustLock(t, n.Mutex(testutil.Unrotated(fmt.Sprint(i)))))
 				took = append(took, time.Since(begin))
 				time.Sleep(oneWay)
 			}
@@ -244,7 +244,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 		for _, gone := range []string{"n04", "n02"} {
 			w.net.SetOffline(gone, true)
 			begin := time.Now()
-			mustUnlock(t, mustLock(t, n.Mutex(unrotated("first"))))
+			mustUnlock(t, mustLock(t, n.Mutex(testutil.Unrotated("first"))))
 			first := time.Since(begin)
 			time.Sleep(max(0, 2*time.Second-time.Since(begin)))
 			after := locks(1000)
@@ -419,7 +419,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 		defer w.close()
 		a, b := w.client("a"), w.client("b")
 		lost := make(map[string]node.Message) // the first Grant of each member for each request of client a
-		w.tap.set(func(m *node.Message) bool {
+		w.tap.Set(func(m *node.Message) bool {
 			key := fmt.Sprint(m.From, m.ID)
 			if m.To != "a" || m.Type != node.MsgGrant || lost[key].Type == m.Type {
 				return false
@@ -428,7 +428,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 			return true
 		}, nil)
 		again := 0
-		w.tap.watch(func(m *node.Message) {
+		w.tap.Observe(func(m *node.Message) {
 			if first := lost[fmt.Sprint(m.From, m.ID)]; m.To == "a" && m.Type == node.MsgGrant && m.Number == first.Number {
 				again++
 			}
@@ -447,8 +447,8 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 			cancel()
 		}
 		stop()
-		w.tap.set(nil, nil)
-		w.tap.watch(nil)
+		w.tap.Set(nil, nil)
+		w.tap.Observe(nil)
 		t.Logf("%d Grants lost, %d sent again, a in %d times of 200 calls, b %d times", len(lost), again, visits, r.Visits()["b"])
 		if len(lost) < 200 || again < 50 || visits < 50 || r.Visits()["b"] < 50 {
 			t.Error("want at least 200 lost, 50 of them sent again, and both in 50 times")
@@ -475,7 +475,7 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 				defer w.close()
 				released := make(map[string]bool)
 				overtaken := 0
-				w.tap.watch(func(m *node.Message) {
+				w.tap.Observe(func(m *node.Message) {
 					key := fmt.Sprint(m.From, m.To, m.ID)
 					switch m.Type {
 					case node.MsgRelease:
@@ -492,7 +492,7 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 					wg.Go(func() { slowest[lock] = w.passOn(t, fmt.Sprint(lock), max(1, handoffs/len(slowest))) })
 				}
 				wg.Wait()
-				w.tap.watch(nil)
+				w.tap.Observe(nil)
 				worst := time.Duration(0)
 				for _, s := range slowest {
 					worst = max(worst, s)
@@ -532,7 +532,7 @@ func (w *world) passOn(t *testing.T, lock string, times int) (slowest time.Durat
 		expectWaiting(t, next, "it is held")
 		freed := time.Now()
 		mustUnlock(t, held)
-		g := receive(t, next)
+		g := testutil.Receive(t, next)
 		if g.err != nil {
 			t.Error(g.err)
 			return slowest

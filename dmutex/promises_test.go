@@ -33,7 +33,7 @@ func TestFailoverWithAShortTTLDependsOnTheOtherMembers(t *testing.T) {
 			w := defaultWorld(t, 5)
 			defer w.close()
 			if down != "" {
-				w.crash(down)
+				w.hosts.Crash(down)
 			}
 			ttl := WithTTL(500 * time.Millisecond)
 			var standbys []<-chan lockResult

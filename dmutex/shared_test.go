@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
@@ -51,7 +52,7 @@ func errorOf[T any](_ T, err error) error { return err }
 // acquiredLater waits for the lease of a call of lockLater.
 func acquiredLater(t *testing.T, c <-chan lockResult) *Lease {
 	t.Helper()
-	r := receive(t, c)
+	r := testutil.Receive(t, c)
 	if r.err != nil {
 		t.Fatal(r.err)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -31,7 +32,7 @@ func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
 			}
 			mustUnlock(t, lease)
-			successor := receive(t, next)
+			successor := testutil.Receive(t, next)
 			wantError(t, s.handOff(lease.ID(), ""), ErrNotHeld)
 			s.lockFor("a", proxy.Request{Host: "web"})
 			wantError(t, s.handOff(lease.ID(), "web"), ErrNotHeld)
@@ -112,8 +113,8 @@ func TestLockAllStepsDownWhileItWaits(t *testing.T) {
 		next := waitInBackground(t, s.at("b").Mutex("l"))
 		time.Sleep(quiet)
 		wantError(t, s.handOff("", ""), nil)
-		mustUnlock(t, receive(t, next))
+		mustUnlock(t, testutil.Receive(t, next))
 		mustUnlock(t, later)
-		wantError(t, receive(t, done), nil)
+		wantError(t, testutil.Receive(t, done), nil)
 	})
 }

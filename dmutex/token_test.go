@@ -29,7 +29,7 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 				w := newWorld(t, members).startAll()
 				defer w.close()
 				var commits atomic.Int64
-				w.tap.watch(func(m *node.Message) {
+				w.tap.Observe(func(m *node.Message) {
 					if m.Type == node.MsgCommit {
 						commits.Add(1)
 					}
@@ -87,7 +87,7 @@ func TestTokenNeedsStateDirs(t *testing.T) {
 		})
 		s.do("kill e, wait") // The warning about missing tokens needs a silent member.
 		var commits atomic.Int64
-		s.tap.watch(func(m *node.Message) {
+		s.tap.Observe(func(m *node.Message) {
 			if m.Type == node.MsgCommit {
 				commits.Add(1)
 			}

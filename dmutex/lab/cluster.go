@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -40,6 +41,11 @@ type Options struct {
 	// Seed drives the random choices of the network. It does not make a run repeatable, because
 	// goroutines that are runnable at the same time run in any order, even under testing/synctest.
 	Seed uint64
+	// Tap receives the messages of a cluster in memory, if it is not nil.
+	Tap *testbed.Wiretap
+	// Machines makes the nodes of [NewStopped] talk TCP, each from the machine that has its name.
+	// The test then injects faults into this network, and not through the cluster.
+	Machines *TCPNetwork
 }
 
 // Cluster is a cluster of nodes in this process. Its methods are safe for concurrent use, except
@@ -54,6 +60,7 @@ type Cluster struct {
 	memory  *memory // Nil if the network uses real sockets.
 	hosts   *testbed.Hosts[*dmutex.Node]
 	disks   map[string]*testbed.MemoryDisk // The state directories in memory, by node name.
+	latest  *sync.Map                      // The *process of each name. Nil except after NewStopped.
 }
 
 // New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all
@@ -102,7 +109,8 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) { return start(c
 // cluster.
 func StartMemory(ctx context.Context, opts Options) (*Cluster, error) { return start(ctx, opts, true) }
 
-func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
+// newCluster returns a cluster with its network, but without running nodes.
+func newCluster(opts Options, inMemory bool) (*Cluster, error) {
 	if opts.Nodes == 0 {
 		opts.Nodes = 3
 	}
@@ -112,16 +120,24 @@ func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
 	if inMemory {
 		c.memory = newMemory(cfg)
 		c.hosts = testbed.NewHosts[*dmutex.Node](c.memory.net, opts.Seed)
-	} else {
-		links, err := NewLinks(cfg)
-		if err != nil {
-			return nil, err
-		}
-		c.links = links
-		c.hosts = testbed.NewHosts[*dmutex.Node](nil, opts.Seed)
+		return c, nil
+	}
+	links, err := NewLinks(cfg)
+	if err != nil {
+		return nil, err
+	}
+	c.links = links
+	c.hosts = testbed.NewHosts[*dmutex.Node](nil, opts.Seed)
+	return c, nil
+}
+
+func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
+	c, err := newCluster(opts, inMemory)
+	if err != nil {
+		return nil, err
 	}
 	for _, name := range c.Names() {
-		if _, err := c.start(name); err != nil {
+		if _, err := c.start(name, nil); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}
@@ -152,6 +168,15 @@ func numbered(prefix string, n int) []string {
 // Names returns the names of all members, followed by the names of all clients. The caller owns the
 // slice.
 func (c *Cluster) Names() []string { return slices.Concat(c.members, c.clients) }
+
+// Members returns the names of the members. The caller owns the slice.
+func (c *Cluster) Members() []string { return slices.Clone(c.members) }
+
+// Running returns the nodes that have not stopped, by name. The caller owns the map.
+func (c *Cluster) Running() map[string]*dmutex.Node { return c.hosts.Running() }
+
+// Network returns the network below [Cluster.Links]. It has further faults, and accepts any name.
+func (c *Cluster) Network() *testbed.Network { return c.matrix().net }
 
 // Links returns the network between the nodes.
 func (c *Cluster) Links() Faults {
@@ -205,12 +230,19 @@ func (c *Cluster) Kill(name string) {
 	c.hosts.Kill(name)
 }
 
+// Crash stops a node of a cluster in memory as a power failure would: the other nodes do not even
+// see its connections close.
+func (c *Cluster) Crash(name string) {
+	c.Node(name) // This panics if the name is unknown.
+	c.hosts.Crash(name)
+}
+
 // Restart starts a new process for the named node, after killing the old one if necessary. On real
 // sockets the node gets a new address. Restart does not wait for the node's startup wait, which
 // lasts a little longer than the lease TTL; see [Cluster.WaitReady].
 func (c *Cluster) Restart(name string) (*dmutex.Node, error) {
 	c.Kill(name)
-	return c.start(name)
+	return c.start(name, nil)
 }
 
 // Wipe kills the named member and empties its state directory, as the loss of its disk would. After
@@ -235,10 +267,18 @@ func (c *Cluster) disk(name string) *testbed.MemoryDisk {
 	return c.disks[name]
 }
 
-// start starts a node and points the relays to its address.
-func (c *Cluster) start(name string) (*dmutex.Node, error) {
+// start starts a node and points the relays to its address. If change is not nil, it may alter the
+// node's configuration.
+func (c *Cluster) start(name string, change func(*dmutex.Config)) (*dmutex.Node, error) {
 	n, err := c.hosts.Start(name, func(in hidden.Inputs) (*dmutex.Node, error) {
-		return dmutex.Start(c.config(name, in))
+		cfg := c.config(name, in)
+		if c.latest != nil {
+			c.newProcess(&cfg)
+		}
+		if change != nil {
+			change(&cfg)
+		}
+		return dmutex.Start(cfg)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("dmutextest: start %s: %w", name, err)
@@ -256,7 +296,7 @@ func (c *Cluster) config(name string, in hidden.Inputs) dmutex.Config {
 	}
 	cfg.Name = name
 	cfg.Credentials = cmp.Or(cfg.Credentials, dmutex.Insecure())
-	isClient := slices.Contains(c.clients, name)
+	isClient := !slices.Contains(c.members, name)
 	switch {
 	case isClient:
 		cfg.Role = dmutex.RoleClient
@@ -284,6 +324,9 @@ func (c *Cluster) config(name string, in hidden.Inputs) dmutex.Config {
 	}
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {
 		in.Wall = func() time.Time { return time.Now().Add(offset) }
+	}
+	if c.opts.Tap != nil {
+		in.Transport = c.opts.Tap.On(in.Transport)
 	}
 	hidden.Set(&cfg, in)
 	return cfg

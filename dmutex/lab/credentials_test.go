@@ -22,19 +22,17 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// rotation is a cluster of three members and two clients whose credentials a test replaces.
+// rotation replaces the credentials of three members and two clients, and collects their problems.
 type rotation struct {
-	t      *testing.T
-	random *rand.Rand
-	net    *lab.TCPNetwork
-	nodes  map[string]*dmutex.Node
-	hosts  []*lab.Process
+	t       *testing.T
+	random  *rand.Rand
+	cluster *lab.Cluster
 
 	mu       sync.Mutex
 	problems []string
 }
 
-func rotationMembers() []string { return []string{"a", "b", "c"} }
+func rotationMembers() []string { return []string{"n01", "n02", "n03"} }
 func rotationNodes() []string   { return append(rotationMembers(), "busy", "idle") }
 
 func (r *rotation) must(err error) {
@@ -50,28 +48,19 @@ func (r *rotation) problemf(format string, args ...any) {
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
-func (r *rotation) start(name string, ttl time.Duration, secure func(*dmutex.Config)) {
-	cfg := dmutex.Config{Name: name, LeaseTTL: ttl}
-	for _, member := range rotationMembers() {
-		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: member, Addr: r.net.Machine(member).Addr(dmutex.DefaultPort)})
-	}
+// listen makes a node report the events that must not happen.
+func (r *rotation) listen(cfg *dmutex.Config) {
+	name := cfg.Name
 	cfg.OnEvent = func(e status.Event) {
 		if slices.Contains([]status.EventKind{status.EventWarning, status.EventLosing, status.EventLost, status.EventMemberDown}, e.Kind) {
 			r.problemf("%s: %v %s %s", name, e.Kind, e.Node, e.Message)
 		}
 	}
-	host := r.net.Machine(name).Start()
-	host.Configure(&cfg)
-	r.hosts = append(r.hosts, host)
-	secure(&cfg)
-	n, err := dmutex.Start(cfg)
-	r.must(err)
-	r.nodes[name] = n
 }
 
 func (r *rotation) sockets() (open int) {
-	for _, host := range r.hosts {
-		open += host.Sockets()
+	for _, name := range rotationNodes() {
+		open += r.cluster.Process(name).Sockets()
 	}
 	return open
 }
@@ -79,7 +68,7 @@ func (r *rotation) sockets() (open int) {
 // pass changes all nodes in a random order. It does so at once, or with pauses.
 func (r *rotation) pass(roundTrip time.Duration, change func(name string)) {
 	longest := []time.Duration{0, roundTrip, 10 * roundTrip}[r.random.IntN(3)]
-	for _, i := range r.random.Perm(len(r.nodes)) {
+	for _, i := range r.random.Perm(len(rotationNodes())) {
 		change(rotationNodes()[i])
 		time.Sleep(time.Duration(r.random.Int64N(int64(longest) + 1)))
 	}
@@ -91,7 +80,7 @@ func (r *rotation) pass(roundTrip time.Duration, change func(name string)) {
 func (r *rotation) lockInTurn(ctx context.Context, name string, roundTrip time.Duration) {
 	for i := 0; ctx.Err() == nil; i++ {
 		began := time.Now()
-		lease, err := r.nodes[name].Mutex(fmt.Sprint(name, i)).Lock(context.WithoutCancel(ctx))
+		lease, err := r.cluster.Node(name).Mutex(fmt.Sprint(name, i)).Lock(context.WithoutCancel(ctx))
 		if took := time.Since(began); err != nil || took > roundTrip*11/10 {
 			r.problemf("%s: a free lock took %v: %v", name, took, err)
 		}
@@ -121,8 +110,10 @@ func replacingSecrets(r *rotation, roundTrip time.Duration) (func(*dmutex.Config
 	}
 	return func(cfg *dmutex.Config) { cfg.Credentials = dmutex.Secret(text(cfg.Name, 0)) }, func() {
 		round++
-		r.pass(roundTrip, func(name string) { r.must(r.nodes[name].SetCredentials(dmutex.Secret(text(name, round-1, round)))) })
-		r.pass(roundTrip, func(name string) { r.must(r.nodes[name].SetCredentials(dmutex.Secret(text(name, round)))) })
+		r.pass(roundTrip, func(name string) {
+			r.must(r.cluster.Node(name).SetCredentials(dmutex.Secret(text(name, round-1, round))))
+		})
+		r.pass(roundTrip, func(name string) { r.must(r.cluster.Node(name).SetCredentials(dmutex.Secret(text(name, round)))) })
 	}
 }
 
@@ -149,7 +140,7 @@ func (c *certificates) keyDir(name string, trusted ...[]byte) dmutex.Credentials
 func (c *certificates) secure(cfg *dmutex.Config) { cfg.Credentials = c.keyDir(cfg.Name, c.ca.PEM) }
 
 func (c *certificates) install(roundTrip time.Duration, trusted ...[]byte) {
-	c.pass(roundTrip, func(name string) { c.must(c.nodes[name].SetCredentials(c.keyDir(name, trusted...))) })
+	c.pass(roundTrip, func(name string) { c.must(c.cluster.Node(name).SetCredentials(c.keyDir(name, trusted...))) })
 }
 
 func replacingCAs(r *rotation, roundTrip time.Duration) (func(*dmutex.Config), func()) {
@@ -195,18 +186,22 @@ func TestReplacingCredentialsInterruptsNothing(t *testing.T) {
 }
 
 func rotateTenTimes(t *testing.T, rotator rotator, roundTrip, ttl time.Duration) {
-	r := &rotation{
-		t: t, random: rand.New(rand.NewPCG(1, 2)), net: lab.NewTCPNetwork(1, rotationNodes()...),
-		nodes: make(map[string]*dmutex.Node),
-	}
-	r.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
+	machines := lab.NewTCPNetwork(1, rotationNodes()...)
+	machines.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
+	cluster := lab.NewStopped(t, lab.Options{Machines: machines, NoStateDirs: true})
+	r := &rotation{t: t, random: rand.New(rand.NewPCG(1, 2)), cluster: cluster}
 	secure, rotate := rotator(r, roundTrip)
 	for _, name := range rotationNodes() {
-		r.start(name, ttl, secure)
-		defer r.nodes[name].Close(context.Background())
+		n, err := cluster.StartNode(name, func(cfg *dmutex.Config) {
+			cfg.LeaseTTL = ttl
+			r.listen(cfg)
+			secure(cfg)
+		})
+		r.must(err)
+		defer n.Close(context.Background())
 	}
 	time.Sleep(2 * ttl)
-	lease, err := r.nodes["a"].Mutex("leader", dmutex.WithLongHold()).Lock(t.Context())
+	lease, err := cluster.Node("n01").Mutex("leader", dmutex.WithLongHold()).Lock(t.Context())
 	r.must(err)
 	r.mu.Lock()
 	r.problems = nil
@@ -215,7 +210,7 @@ func rotateTenTimes(t *testing.T, rotator rotator, roundTrip, ttl time.Duration)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
-	for _, name := range []string{"b", "busy"} {
+	for _, name := range []string{"n02", "busy"} {
 		callers.Go(func() { r.lockInTurn(ctx, name, roundTrip) })
 	}
 	for range 10 {

@@ -113,6 +113,14 @@ func (h *Hosts[N]) Kill(name string) {
 	<-p.node.Done()
 }
 
+// Crash stops a node on an in-memory network as a power failure would: the other nodes do not even
+// see its connections close.
+func (h *Hosts[N]) Crash(name string) {
+	h.net.SetOffline(name, true)
+	h.Kill(name)
+	h.net.SetOffline(name, false)
+}
+
 // Close shuts down all nodes, and returns when they have stopped completely.
 func (h *Hosts[N]) Close() {
 	h.mu.Lock()

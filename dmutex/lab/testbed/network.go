@@ -64,6 +64,12 @@ func (n *Network) SetCut(from, to string, cut bool) {
 	n.Direction(from, to).change(func(l *Link) { l.Cut = cut })
 }
 
+// SetConnected heals or partitions both directions between two nodes.
+func (n *Network) SetConnected(a, b string, connected bool) {
+	n.SetCut(a, b, !connected)
+	n.SetCut(b, a, !connected)
+}
+
 // SetAll replaces the Link of every direction, including those of nodes that join later.
 func (n *Network) SetAll(l Link) {
 	n.mu.Lock()

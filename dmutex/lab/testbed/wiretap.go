@@ -1,4 +1,4 @@
-package dmutex
+package testbed
 
 import (
 	"slices"
@@ -8,8 +8,9 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// wiretap observes every message of a world, and can drop or refuse it.
-type wiretap struct {
+// Wiretap observes the messages between nodes, and can drop or refuse them. Its methods are safe
+// for concurrent use.
+type Wiretap struct {
 	mu     sync.Mutex
 	lose   func(m *node.Message) bool // selects the messages to drop
 	refuse func(m *node.Message) bool // selects the messages to drop with a refusal to the sender
@@ -27,35 +28,38 @@ type grantSet struct {
 	members []string
 }
 
-func newWiretap() *wiretap { return &wiretap{grants: make(map[requestKey]*grantSet)} }
+// NewWiretap returns a wiretap that forwards all messages.
+func NewWiretap() *Wiretap { return &Wiretap{grants: make(map[requestKey]*grantSet)} }
 
-func (w *wiretap) on(inner transport.Transport) transport.Transport {
+// On returns a transport whose messages pass through the wiretap.
+func (w *Wiretap) On(inner transport.Transport) transport.Transport {
 	return &tapped{Transport: inner, tap: w}
 }
 
-// set selects the messages to drop and to refuse. A nil function selects none.
-func (w *wiretap) set(lose, refuse func(m *node.Message) bool) {
+// Set selects the messages to drop and to refuse. A nil function selects none.
+func (w *Wiretap) Set(lose, refuse func(m *node.Message) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lose, w.refuse = lose, refuse
 }
 
-// watch calls f with each message that is delivered. Calls of f never overlap.
-func (w *wiretap) watch(f func(m *node.Message)) {
+// Observe calls f with each message that is delivered. Calls of f never overlap.
+func (w *Wiretap) Observe(f func(m *node.Message)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = f
 }
 
-func (w *wiretap) countLost() int {
+// Lost returns the number of messages that were dropped or refused.
+func (w *Wiretap) Lost() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.lost
 }
 
-// granters returns the sorted names of the members whose grants the node has received for its
+// Granters returns the sorted names of the members whose grants the node has received for its
 // latest request and has not yielded. A node's grant to itself is not a message, and is omitted.
-func (w *wiretap) granters(name, lock string) []string {
+func (w *Wiretap) Granters(name, lock string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := w.grants[requestKey{name, lock}]
@@ -66,21 +70,23 @@ func (w *wiretap) granters(name, lock string) []string {
 }
 
 // sending reports whether a message is forwarded, and whether it is refused.
-func (w *wiretap) sending(m *node.Message) (on, refused bool) {
+func (w *Wiretap) sending(m *node.Message) (on, refused bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if c := w.grants[requestKey{m.From, m.Lock}]; c != nil && m.Type == node.MsgYield && c.id == m.ID {
+	c := w.grants[requestKey{m.From, m.Lock}]
+	if c != nil && m.Type == node.MsgYield && c.id == m.ID {
 		c.members = slices.DeleteFunc(c.members, func(name string) bool { return name == m.To })
 	}
 	refused = w.refuse != nil && w.refuse(m)
-	on = !refused && (w.lose == nil || !w.lose(m))
+	dropped := !refused && w.lose != nil && w.lose(m)
+	on = !refused && !dropped
 	if !on {
 		w.lost++
 	}
 	return on, refused
 }
 
-func (w *wiretap) delivered(m *node.Message) {
+func (w *Wiretap) delivered(m *node.Message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.seen != nil {
@@ -91,7 +97,7 @@ func (w *wiretap) delivered(m *node.Message) {
 	}
 	key := requestKey{m.To, m.Lock}
 	c := w.grants[key]
-	if c == nil || c.id != m.ID && c.id.Counter < m.ID.Counter {
+	if c == nil || c.id.Counter < m.ID.Counter {
 		c = &grantSet{id: m.ID}
 		w.grants[key] = c
 	}
@@ -103,7 +109,7 @@ func (w *wiretap) delivered(m *node.Message) {
 // tapped is the transport of one node with a wiretap on it.
 type tapped struct {
 	transport.Transport
-	tap     *wiretap
+	tap     *Wiretap
 	handler transport.Handler
 }
 
@@ -124,9 +130,10 @@ func (t *tapped) Send(m node.Message) {
 	}
 }
 
+// tappedHandler shows the wiretap each message that a node receives.
 type tappedHandler struct {
 	transport.Handler
-	tap *wiretap
+	tap *Wiretap
 }
 
 // Deliver implements transport.Handler.
