@@ -29,7 +29,8 @@ RACE := go test -race -tags full -cpu 1 -timeout 20m
 
 race: ## the concurrent code with the race detector, as in .ci/run; needs a C compiler
 	$(RACE) ./transport/...
-	$(RACE) ./dmutex ./dmutex/x/api/server ./dmutex/dmutexhttp -run 'TCP|Close|Concurrent|Cancel|Watch|Lead|Renew'
+	$(RACE) ./dmutex ./dmutex/stories ./dmutex/x/api/server ./dmutex/dmutexhttp \
+		-run 'TCP|Close|Concurrent|Cancel|Watch|Lead|Renew'
 
 # The pattern ./... does not reach into a nested module.
 MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))

@@ -1,8 +1,12 @@
 package dmutex
 
 import (
+	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -11,5 +15,28 @@ import (
 func TestALPNIsTheProtocolOfTheTransport(t *testing.T) {
 	if ALPN != mtls.Protocol {
 		t.Errorf("ALPN is %q, but nodes offer %q", ALPN, mtls.Protocol)
+	}
+}
+
+// When a peer has moved and its host name still resolves to the old address, another node may
+// answer there. The peer then counts as silent, and not as misconfigured.
+func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
+	for _, test := range []struct {
+		kind transport.MismatchKind
+		want error
+	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrConfigMismatch}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 3).withoutStateDirs()
+			defer w.close()
+			n := w.start("n01", nil)
+			time.Sleep(2 * n.cfg.LeaseTTL) // Wait until the startup wait is over.
+			for _, name := range []string{"n02", "n03"} {
+				n.net.PeerMismatch(transport.MismatchError{Kind: test.kind, Peer: name})
+			}
+			synctest.Wait()
+			if err := n.Ready(); !errors.Is(err, test.want) {
+				t.Errorf("%v differs: Ready returned %v, want %v", test.kind, err, test.want)
+			}
+		})
 	}
 }

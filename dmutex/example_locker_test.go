@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/node"
 )
 
 // Each candidate calls Lead. Here an operator ends the first term, and the leader resigns in the

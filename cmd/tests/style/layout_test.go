@@ -15,7 +15,7 @@ import (
 )
 
 // equipment matches the packages that exist only for tests and for the lab.
-var equipment = regexp.MustCompile(`(^|/)(lab|tests|dmutextest|dmutexlab)(/|$)`)
+var equipment = regexp.MustCompile(`(^|/)(lab|tests|stories|dmutextest|dmutexlab)(/|$)`)
 
 // shipped lists what users get, and the tools that build a release. The nested modules are apart.
 var shipped = []string{

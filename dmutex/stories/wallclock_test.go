@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"sync/atomic"
@@ -6,6 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/hidden"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
@@ -14,25 +17,24 @@ import (
 // https://github.com/kubernetes/client-go/issues/448
 func TestLeasesIgnoreWallClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
-		defer w.close()
+		cl := newCluster(t, lab.Options{Nodes: 3})
 		var jump [3]atomic.Int64
 		for i, off := range []time.Duration{300 * time.Second, 0, -300 * time.Second} {
-			w.start(w.peers[i].Name, func(c *Config) {
-				c.inputs().Wall = func() time.Time { return time.Now().Add(off + time.Duration(jump[i].Load())) }
+			startNode(t, cl, cl.Members()[i], func(c *dmutex.Config) {
+				hidden.Pointer(c).Wall = func() time.Time { return time.Now().Add(off + time.Duration(jump[i].Load())) }
 			})
 		}
 		time.Sleep(4 * time.Second)
 		var last uint64
 		for round := range 6 {
 			for i := range 3 {
-				held := mustLock(t, w.node(i+1).Mutex("x"))
+				held := mustLock(t, member(cl, i+1).Mutex("x"))
 				token, err := held.Token(t.Context())
 				if err != nil || token <= last {
 					t.Errorf("n%02d: token %d after %d, %v; want a higher one", i+1, token, last, err)
 				}
 				last = token
-				next := lockLater(t.Context(), w.node((i+1)%3+1).Mutex("x"))
+				next := lockLater(t.Context(), member(cl, (i+1)%3+1).Mutex("x"))
 				for step := range 6 { // This takes three lease TTLs.
 					jump[(i+step)%3].Add(int64(300-200*((round+step)%4)) * int64(time.Second))
 					time.Sleep(testTTL / 2)
@@ -58,20 +60,19 @@ func TestLeasesIgnoreWallClocks(t *testing.T) {
 // another node. In this test, the network also returns late after the reboot.
 func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).withoutStateDirs()
-		defer w.close()
-		w.start("n01", nil)
-		w.start("n03", nil)
-		w.start("n02", func(c *Config) {
-			c.inputs().Wall = func() time.Time { return time.Now().Add(time.Hour) }
+		cl := newCluster(t, lab.Options{Nodes: 3, NoStateDirs: true})
+		startNode(t, cl, "n01", nil)
+		startNode(t, cl, "n03", nil)
+		startNode(t, cl, "n02", func(c *dmutex.Config) {
+			hidden.Pointer(c).Wall = func() time.Time { return time.Now().Add(time.Hour) }
 		})
 		time.Sleep(2 * testTTL)
-		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
-		w.hosts.Kill("n02")
-		w.net.SetOffline("n02", true)
-		n := w.start("n02", nil)
+		mustUnlock(t, mustLock(t, member(cl, 2).Mutex("x")))
+		cl.Kill("n02")
+		cl.Network().SetOffline("n02", true)
+		n := startNode(t, cl, "n02", nil)
 		time.Sleep(10 * time.Second)
-		w.net.SetOffline("n02", false)
+		cl.Network().SetOffline("n02", false)
 		began := time.Now()
 		mustUnlock(t, mustLock(t, n.Mutex("x")))
 		if took := time.Since(began); took > 2*testTTL {

@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutex_test
+package stories
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package dmutex_test
+package stories
 
 import (
 	"context"
@@ -31,8 +31,11 @@ func TestConnectNamesTheInvalidField(t *testing.T) {
 
 // No name server knows the name of the agent.
 func TestConnectPassesHostNamesToDial(t *testing.T) {
-	n, stop := startStandalone()
-	defer stop()
+	n, err := dmutex.Start(dmutex.Config{Name: "a", Role: dmutex.RoleStandalone, StateDir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close(context.Background())
 	handler, err := dmutexhttp.NewHandler(n, dmutexhttp.Options{Tokens: []string{suiteToken}})
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutex_test
+package stories
 
 import (
 	"context"
@@ -34,12 +34,15 @@ type night struct {
 
 const onceTTL = 3 * time.Second
 
-func newNight(t *testing.T, seed uint64) *night {
-	n := &night{t: t, rng: rand.New(rand.NewPCG(seed, 1)), done: make(chan string, 10)}
-	n.c = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Seed: seed, Config: func(string) dmutex.Config {
-		return dmutex.Config{LeaseTTL: onceTTL}
-	}})
-	n.c.SetLink(dmutextest.Link{Delay: time.Millisecond, Jitter: 39 * time.Millisecond})
+// startHosts starts five members whose links have much jitter.
+func startHosts(t *testing.T, seed uint64) *dmutextest.Cluster {
+	c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Seed: seed, Config: withLeaseTTL(onceTTL)})
+	c.SetLink(dmutextest.Link{Delay: time.Millisecond, Jitter: 39 * time.Millisecond})
+	return c
+}
+
+func newNight(t *testing.T, c *dmutextest.Cluster, seed uint64) *night {
+	n := &night{t: t, c: c, rng: rand.New(rand.NewPCG(seed, 1)), done: make(chan string, 10)}
 	n.job = n.upTo(40 * time.Second)
 	return n
 }
@@ -115,7 +118,7 @@ func TestOnceEachNight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for seed := range *nights {
 				synctest.Test(t, func(t *testing.T) {
-					n := newNight(t, uint64(seed))
+					n := newNight(t, startHosts(t, uint64(seed)), uint64(seed))
 					n.first = first[name]
 					for _, host := range n.c.Names()[1:] {
 						n.start(host, n.upTo(time.Second))
@@ -124,7 +127,7 @@ func TestOnceEachNight(t *testing.T) {
 					then(n, <-n.done)
 					n.finished.Wait()
 					if got := n.success.Load(); got != 1 {
-						t.Errorf("seed %d: the job succeeded %d times (begun %d times, took %v), want once; replay: go test -tags slow ./dmutex -run '%s' -nights %d",
+						t.Errorf("seed %d: the job succeeded %d times (begun %d times, took %v), want once; replay: go test -tags slow ./dmutex/stories -run '%s' -nights %d",
 							seed, got, n.begun.Load(), n.job, t.Name(), seed+1)
 					}
 				})

@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -29,9 +31,8 @@ func (c *lateContext) Err() error {
 
 func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		n := w.node(1)
+		cl := startCluster(t, lab.Options{Nodes: 3})
+		n := member(cl, 1)
 		closed := make(chan time.Duration, 1)
 		ctx := &lateContext{Context: t.Context(), f: func() {
 			go func() {
@@ -41,7 +42,7 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 			}()
 			synctest.Wait()
 		}}
-		if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrClosed) {
+		if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, dmutex.ErrClosed) {
 			t.Errorf("lock: %v, want ErrClosed", err)
 		}
 		if took := testutil.Receive(t, closed); took >= testTTL/4 {
@@ -52,12 +53,13 @@ func TestCloseDoesNotWaitForALeaseThatLockNeverReturned(t *testing.T) {
 
 func TestCloseWarnsOfAHolderThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		defer w.close()
-		log := startLogged(w, "n01")
-		lease := mustLock(t, w.node(1).Mutex("x"))
+		cl := newCluster(t, lab.Options{Nodes: 1})
+		log := startLogged(t, cl, "n01")
+		lease := mustLock(t, member(cl, 1).Mutex("x"))
 		time.AfterFunc(3*testTTL, func() { mustUnlock(t, lease) })
-		wantError(t, w.node(1).Close(t.Context()), nil)
+		if err := member(cl, 1).Close(t.Context()); err != nil {
+			t.Errorf("Close: %v, want nil", err)
+		}
 		if got := log.String(); strings.Count(got, `waits until \"x\" is unlocked`) != 1 {
 			t.Errorf("got the log %q, want one warning about the holder", got)
 		}
@@ -69,11 +71,10 @@ func TestCloseWarnsOfAHolderThatHangs(t *testing.T) {
 func TestCloseRefusesALeaseThatItHandsOff(t *testing.T) {
 	for ms := 20; ms < 60; ms += 3 { // A long hold returns some time after it has a tree quorum.
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 7).startAll()
-			defer w.close()
-			n := w.node(1)
+			cl := startCluster(t, lab.Options{Nodes: 7})
+			n := member(cl, 1)
 			closing := make(chan struct{})
-			lock := func(opts ...Option) {
+			lock := func(opts ...dmutex.Option) {
 				lease, err := n.Mutex("L", opts...).Lock(context.Background())
 				if err != nil {
 					return
@@ -83,7 +84,7 @@ func TestCloseRefusesALeaseThatItHandsOff(t *testing.T) {
 				}
 				_ = lease.Unlock()
 			}
-			go lock(WithLongHold())
+			go lock(dmutex.WithLongHold())
 			time.Sleep(time.Millisecond)
 			go lock()
 			time.Sleep(time.Duration(ms) * time.Millisecond)

@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"context"
@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
@@ -20,20 +23,20 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 	for name, cut := range map[string]bool{"holder is connected": false, "holder is partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 7).withoutStateDirs().startAll()
-				defer w.close()
-				b := w.client("b")
-				held := w.holdByOnePath()
+				tap := testbed.NewWiretap()
+				cl := startCluster(t, lab.Options{Nodes: 7, NoStateDirs: true, Tap: tap})
+				b := startClient(t, cl, "b")
+				held := holdByOnePath(t, cl, tap)
 				time.Sleep(testTTL / 10)
 				wiped := time.Now()
-				w.restart("n04")
+				restart(t, cl, "n04")
 				var granted time.Time
-				w.tap.Observe(func(m *node.Message) {
+				tap.Observe(func(m *node.Message) {
 					if m.From == "n04" && m.Type == node.MsgGrant && granted.IsZero() {
 						granted = time.Now()
 					}
 				})
-				w.net.SetOffline("a", cut)
+				cl.Network().SetOffline("a", cut)
 				next := lockLater(t.Context(), b.Mutex(testutil.Unrotated("x")))
 				var free time.Time
 				if cut {
@@ -54,8 +57,8 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 				}
 				mustUnlock(t, g.lease)
 				time.Sleep(2 * testTTL)
-				mustUnlock(t, mustLock(t, b.Mutex(testutil.Unrotated("x"), WithLongHold())))
-				w.tap.Observe(nil)
+				mustUnlock(t, mustLock(t, b.Mutex(testutil.Unrotated("x"), dmutex.WithLongHold())))
+				tap.Observe(nil)
 				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < testTTL*11/10 {
 					t.Errorf("n04 granted %v after its restart, want at least %v", abstained, testTTL*11/10)
 				}
@@ -69,23 +72,23 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 // https://github.com/minio/dsync
 func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).withoutStateDirs().startAll()
-		defer w.close()
-		b := w.client("b")
+		tap := testbed.NewWiretap()
+		cl := startCluster(t, lab.Options{Nodes: 7, NoStateDirs: true, Tap: tap})
+		b := startClient(t, cl, "b")
 		for _, name := range []string{"n06", "n07"} {
-			w.hosts.Crash(name)
+			cl.Crash(name)
 		}
 		time.Sleep(testTTL)
-		held := w.holdByOnePath()
-		forgot := w.tap.Granters("a", testutil.Unrotated("x"))[1:] // These are n04 and one of its descendants.
+		held := holdByOnePath(t, cl, tap)
+		forgot := tap.Granters("a", testutil.Unrotated("x"))[1:] // These are n04 and one of its descendants.
 		if !slices.Contains(forgot, "n04") {
 			t.Fatalf("restarting %v, want the root among them", forgot)
 		}
 		for _, name := range forgot {
-			w.restart(name)
+			restart(t, cl, name)
 		}
-		w.start("n06", nil)
-		w.start("n07", nil)
+		startNode(t, cl, "n06", nil)
+		startNode(t, cl, "n07", nil)
 		began := time.Now()
 		next := lockLater(t.Context(), b.Mutex(testutil.Unrotated("x")))
 		// The three members that kept their state are no majority, so the lease ends. The restarted
@@ -97,7 +100,7 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 				g.err, g.at.Sub(began), testTTL*11/10, free.Sub(began))
 		}
 		t.Logf("a was notified %v after the restart, b acquired the lock after %v", free.Sub(began), g.at.Sub(began))
-		if err := held.Unlock(); !errors.Is(err, ErrLost) {
+		if err := held.Unlock(); !errors.Is(err, dmutex.ErrLost) {
 			t.Errorf("unlock of a: %v, want ErrLost", err)
 		}
 		mustUnlock(t, g.lease)
@@ -108,17 +111,17 @@ func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 // The holder must eventually receive that grant, so that it survives the loss of another member.
 func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		ttl := w.node(1).cfg.LeaseTTL
-		held := mustLock(t, w.client("holder").Mutex(testutil.Unrotated("x"), WithLongHold()))
-		waiter := w.client("waiter")
-		w.hosts.Crash("n02")
-		w.net.SetConnected("holder", "n02", false) // This lets the waiter's request arrive first.
-		w.start("n02", nil)
+		tap := testbed.NewWiretap()
+		cl := startCluster(t, lab.Options{Nodes: 3, Tap: tap})
+		ttl := leaseTTL(member(cl, 1))
+		held := mustLock(t, startClient(t, cl, "holder").Mutex(testutil.Unrotated("x"), dmutex.WithLongHold()))
+		waiter := startClient(t, cl, "waiter")
+		cl.Crash("n02")
+		cl.Network().SetConnected("holder", "n02", false) // This lets the waiter's request arrive first.
+		startNode(t, cl, "n02", nil)
 		time.Sleep(ttl * 3 / 2)
 		granted := make(chan string, 1)
-		w.tap.Observe(func(m *node.Message) {
+		tap.Observe(func(m *node.Message) {
 			if m.Type == node.MsgGrant && m.From == "n02" && len(granted) == 0 {
 				granted <- m.To
 			}
@@ -127,10 +130,10 @@ func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
 		if first := testutil.Receive(t, granted); first != "waiter" {
 			t.Fatalf("the first grant went to %s", first)
 		}
-		w.hosts.Crash("waiter")
-		w.net.SetConnected("holder", "n02", true)
+		cl.Crash("waiter")
+		cl.Network().SetConnected("holder", "n02", true)
 		time.Sleep(ttl / 2)
-		w.hosts.Crash("n03")
+		cl.Crash("n03")
 		time.Sleep(5 * ttl)
 		mustUnlock(t, held)
 	})
@@ -140,10 +143,9 @@ func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
 // lock, and no client waits for longer than a second.
 func TestRollingRestartKeepsLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 5).startAll()
-		defer w.close()
-		holder := w.start("holder", func(c *Config) { c.Role = RoleClient })
-		client := w.start("client", func(c *Config) { c.Role = RoleClient })
+		cl := startCluster(t, lab.Options{Nodes: 5})
+		holder := startNode(t, cl, "holder", func(c *dmutex.Config) { c.Role = dmutex.RoleClient })
+		client := startNode(t, cl, "client", func(c *dmutex.Config) { c.Role = dmutex.RoleClient })
 		held := mustLock(t, holder.Mutex("held"))
 		var worst time.Duration
 		done := make(chan struct{})
@@ -163,9 +165,9 @@ func TestRollingRestartKeepsLocks(t *testing.T) {
 				time.Sleep(20 * time.Millisecond)
 			}
 		}()
-		for _, p := range w.peers {
-			w.hosts.Crash(p.Name)
-			w.start(p.Name, nil)
+		for _, name := range cl.Members() {
+			cl.Crash(name)
+			startNode(t, cl, name, nil)
 			time.Sleep(4 * time.Second)
 		}
 		close(stop)
@@ -182,22 +184,21 @@ func TestRollingRestartKeepsLocks(t *testing.T) {
 
 func TestLocksAndTokensResumeAfterAllMembersCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 5).startAll()
-		defer w.close()
-		lease := mustLock(t, w.node(1).Mutex("x"))
+		cl := startCluster(t, lab.Options{Nodes: 5})
+		lease := mustLock(t, member(cl, 1).Mutex("x"))
 		before, err := lease.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range w.peers {
-			w.hosts.Crash(p.Name)
+		for _, name := range cl.Members() {
+			cl.Crash(name)
 		}
 		time.Sleep(time.Second)
-		for _, p := range w.peers {
-			w.start(p.Name, nil)
+		for _, name := range cl.Members() {
+			startNode(t, cl, name, nil)
 		}
 		begin := time.Now()
-		lease = mustLock(t, w.node(3).Mutex("x"))
+		lease = mustLock(t, member(cl, 3).Mutex("x"))
 		if took, limit := time.Since(begin), 3300*time.Millisecond+time.Second; took > limit {
 			t.Errorf("lock %v after all were started again, want at most %v", took, limit)
 		}
@@ -207,4 +208,23 @@ func TestLocksAndTokensResumeAfterAllMembersCrash(t *testing.T) {
 		}
 		mustUnlock(t, lease)
 	})
+}
+
+// restart crashes a member, and starts it again. Only its state directory survives.
+func restart(t *testing.T, cl *lab.Cluster, name string) {
+	t.Helper()
+	cl.Crash(name)
+	startNode(t, cl, name, nil)
+}
+
+// holdByOnePath makes client a hold an unrotated lock with the grants of only three of seven
+// members.
+func holdByOnePath(t *testing.T, cl *lab.Cluster, tap *testbed.Wiretap) *dmutex.Lease {
+	t.Helper()
+	lock := testutil.Unrotated("x")
+	held := mustLock(t, startClient(t, cl, "a").Mutex(lock))
+	if got := tap.Granters("a", lock); len(got) != 3 || !slices.Contains(got, "n04") {
+		t.Fatalf("a holds by %v, want three members with the root", got)
+	}
+	return held
 }

@@ -1,14 +1,14 @@
-package dmutex
+package stories
 
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
@@ -17,14 +17,13 @@ import (
 // a lock needs only a tree quorum again.
 func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startAll()
-		defer w.close()
-		held := mustLock(t, w.node(3).Mutex(testutil.Unrotated("held")))
+		cl := startCluster(t, lab.Options{Nodes: 7})
+		held := mustLock(t, member(cl, 3).Mutex(testutil.Unrotated("held")))
 		before, err := held.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		free := mustLock(t, w.node(5).Mutex(testutil.Unrotated("free")))
+		free := mustLock(t, member(cl, 5).Mutex(testutil.Unrotated("free")))
 		last, err := free.Token(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -32,10 +31,10 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 		mustUnlock(t, free)
 		time.Sleep(2 * time.Second)
 		for _, name := range []string{"n04", "n02", "n01"} {
-			w.hosts.Crash(name)
+			cl.Crash(name)
 		}
 		begin := time.Now()
-		lease := mustLock(t, w.node(6).Mutex(testutil.Unrotated("free")))
+		lease := mustLock(t, member(cl, 6).Mutex(testutil.Unrotated("free")))
 		if took := time.Since(begin); took > 3*time.Second {
 			t.Errorf("a free lock took %v with 4, 2 and 1 killed, want at most one lease TTL", took)
 		}
@@ -48,21 +47,21 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 			t.Errorf("the lease from a tree quorum ended with %v, want it to continue by majority", err)
 		}
 		mustUnlock(t, held)
-		again := mustLock(t, w.node(7).Mutex(testutil.Unrotated("held")))
+		again := mustLock(t, member(cl, 7).Mutex(testutil.Unrotated("held")))
 		if token, err := again.Token(t.Context()); err != nil || token <= before {
 			t.Errorf("token %d, %v; want one above %d", token, err, before)
 		}
 		mustUnlock(t, again)
 
 		for _, name := range []string{"n04", "n02", "n01"} {
-			w.start(name, nil)
+			startNode(t, cl, name, nil)
 		}
 		// Wait until the startup wait is over and all votes are for the tree again.
 		time.Sleep(12 * time.Second)
-		sent := lockMessages(slices.Collect(maps.Values(w.hosts.Running())))
-		mustUnlock(t, mustLock(t, w.node(7).Mutex(testutil.Unrotated("free"))))
+		sent := lockMessages(cl)
+		mustUnlock(t, mustLock(t, member(cl, 7).Mutex(testutil.Unrotated("free"))))
 		time.Sleep(time.Second)
-		if got := lockMessages(slices.Collect(maps.Values(w.hosts.Running()))) - sent; got != 6 {
+		if got := lockMessages(cl) - sent; got != 6 {
 			t.Errorf("a lock costs %d messages after the three returned, want 6", got)
 		}
 	})
@@ -73,20 +72,19 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 // majority acquires the lock.
 func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startAll()
-		defer w.close()
-		small := mustLock(t, w.node(1).Mutex(testutil.Unrotated("x"))) // The quorum is the path {4, 2, 1}.
+		cl := startCluster(t, lab.Options{Nodes: 7})
+		small := mustLock(t, member(cl, 1).Mutex(testutil.Unrotated("x"))) // The quorum is the path {4, 2, 1}.
 		split := func(up bool) {
 			for _, a := range []string{"n01", "n02", "n04"} {
 				for _, b := range []string{"n03", "n05", "n06", "n07"} {
-					w.net.SetConnected(a, b, up)
+					cl.Network().SetConnected(a, b, up)
 				}
 			}
 		}
 		split(false)
 		acquired := make(chan time.Time, 1)
 		go func() {
-			lease := mustLock(t, w.node(7).Mutex(testutil.Unrotated("x")))
+			lease := mustLock(t, member(cl, 7).Mutex(testutil.Unrotated("x")))
 			acquired <- time.Now()
 			time.Sleep(20 * time.Second)
 			mustUnlock(t, lease)
@@ -98,10 +96,18 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := w.node(2).Mutex(testutil.Unrotated("x")).Lock(ctx); !errors.Is(err, ErrNoQuorum) {
+		if _, err := member(cl, 2).Mutex(testutil.Unrotated("x")).Lock(ctx); !errors.Is(err, dmutex.ErrNoQuorum) {
 			t.Errorf("lock on the side without a majority: %v, want ErrNoQuorum", err)
 		}
 		split(true)
-		mustUnlock(t, mustLock(t, w.node(2).Mutex(testutil.Unrotated("x"))))
+		mustUnlock(t, mustLock(t, member(cl, 2).Mutex(testutil.Unrotated("x"))))
 	})
+}
+
+// lockMessages returns the number of messages about locks that the running nodes have sent.
+func lockMessages(cl *lab.Cluster) (sum uint64) {
+	for _, n := range cl.Running() {
+		sum += lab.Traffic(n).LockMessages
+	}
+	return sum
 }

@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/testbed"
 )
 
@@ -16,13 +18,12 @@ import (
 func TestCachedSharesDoNotDelayAWriter(t *testing.T) {
 	const clients, readersPerClient, hold, delay = 4, 40, 5 * time.Millisecond, 10 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
-		defer w.close()
-		w.net.SetAll(testbed.Link{Delay: delay})
-		w.startAll()
+		cl := newCluster(t, lab.Options{Nodes: 3})
+		cl.Network().SetAll(testbed.Link{Delay: delay})
+		startMembers(t, cl, nil)
 		var readers sync.WaitGroup
 		var stop atomic.Bool
-		read := func(m *Mutex) {
+		read := func(m *dmutex.Mutex) {
 			for !stop.Load() {
 				lease, err := m.Lock(t.Context())
 				if err != nil {
@@ -34,14 +35,14 @@ func TestCachedSharesDoNotDelayAWriter(t *testing.T) {
 			}
 		}
 		for i := range clients {
-			client := w.start(fmt.Sprint("client", i), func(c *Config) { c.Role = RoleClient })
+			client := startNode(t, cl, fmt.Sprint("client", i), func(c *dmutex.Config) { c.Role = dmutex.RoleClient })
 			for range readersPerClient {
-				readers.Go(func() { read(client.Mutex("x", WithShared())) })
+				readers.Go(func() { read(client.Mutex("x", dmutex.WithShared())) })
 			}
 		}
 		time.Sleep(60 * delay)
 		began := time.Now()
-		writer := mustLock(t, w.node(2).Mutex("x"))
+		writer := mustLock(t, member(cl, 2).Mutex("x"))
 		// The Request, the Validate, the Release and the Grant each take one delay.
 		if waited, want := time.Since(began), hold+4*delay; waited > want {
 			t.Errorf("the writer waited for %v, want at most %v", waited, want)

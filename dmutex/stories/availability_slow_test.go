@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutex
+package stories
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -18,13 +20,12 @@ import (
 func lockWith(t *testing.T, up quorum.Set, limit time.Duration) (took time.Duration, acquired bool) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).withoutStateDirs()
-		defer w.close()
-		client := w.start("client", func(c *Config) {
-			c.Role = RoleClient
+		cl := newCluster(t, lab.Options{Nodes: 7, NoStateDirs: true})
+		client := startNode(t, cl, "client", func(c *dmutex.Config) {
+			c.Role = dmutex.RoleClient
 		})
 		for i := range up.All() {
-			w.start(w.peers[i].Name, nil)
+			startNode(t, cl, cl.Members()[i], nil)
 		}
 		time.Sleep(10 * time.Second)
 		begin := time.Now()

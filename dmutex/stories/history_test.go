@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"context"
@@ -8,8 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/lab/history"
 	"github.com/treequorum/dmutex/dmutex/lab/testbed"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // record collects operations, together with the intervals in which they took effect.
@@ -29,7 +32,7 @@ func (r *record) add(op history.Op, call time.Time) {
 }
 
 // work repeatedly acquires and releases a lock, and records each operation.
-func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
+func (r *record) work(t *testing.T, client int, n *dmutex.Node, rounds int) {
 	for i := range rounds {
 		op := history.Op{Client: client, Hold: uint64(i), Kind: history.Lock}
 		call := time.Now()
@@ -42,7 +45,7 @@ func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
 		}
 		op.Token, err = lease.Token(ctx)
 		cancel()
-		if errors.Is(err, ErrLost) {
+		if errors.Is(err, dmutex.ErrLost) {
 			continue // A lease without a token has protected no work.
 		}
 		if err != nil {
@@ -53,7 +56,7 @@ func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
 		time.Sleep(time.Duration(client+1) * time.Millisecond)
 		call = time.Now()
 		err = lease.Unlock()
-		if errors.Is(err, ErrLost) {
+		if errors.Is(err, dmutex.ErrLost) {
 			call = r.epoch // The lease may have ended at any time before.
 		} else if err != nil {
 			t.Errorf("%s: unlock: %v", n.Name(), err)
@@ -75,21 +78,20 @@ func (r *record) check(t *testing.T) {
 func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 	var h record
 	synctest.Test(t, func(t *testing.T) {
-		w := newSeededWorld(t, 5, 7)
-		w.net.SetAll(testbed.Link{Delay: time.Millisecond, Jitter: 29 * time.Millisecond, Loss: 0.05})
-		w.net.SetDisorder(testbed.Disorder{Duplicate: 0.1, Reorder: true})
-		w.startAll()
-		defer w.close()
+		cl := newCluster(t, lab.Options{Nodes: 5, Seed: 7})
+		cl.Network().SetAll(testbed.Link{Delay: time.Millisecond, Jitter: 29 * time.Millisecond, Loss: 0.05})
+		cl.Network().SetDisorder(testbed.Disorder{Duplicate: 0.1, Reorder: true})
+		startMembers(t, cl, nil)
 		h.epoch = time.Now()
 		var wg sync.WaitGroup
 		for i := range 10 {
-			wg.Go(func() { h.work(t, i, w.node(i%5+1), 15) })
+			wg.Go(func() { h.work(t, i, member(cl, i%5+1), 15) })
 		}
 		for i := range 5 {
 			time.Sleep(2 * time.Second)
-			w.net.SetOffline(w.peers[i].Name, true)
+			cl.Network().SetOffline(cl.Members()[i], true)
 			time.Sleep(2 * time.Second)
-			w.net.SetOffline(w.peers[i].Name, false)
+			cl.Network().SetOffline(cl.Members()[i], false)
 		}
 		wg.Wait()
 	})
@@ -101,12 +103,13 @@ func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 
 func TestHistoryIsLinearizableOverTCP(t *testing.T) {
 	t.Parallel()
-	nodes := startTCPWith(t, 3, withStateDir)
-	defer closeAll(t, nodes)
+	testsize.LeaveToCI(t)
+	const ttl = 5 * time.Second // This is longer than any stall of a busy machine.
+	cl := lab.New(t, lab.Options{Nodes: 3, Config: withLeaseTTL(ttl)})
 	h := record{epoch: time.Now()}
 	var wg sync.WaitGroup
 	for i := range 6 {
-		wg.Go(func() { h.work(t, i, nodes[i%3], 30) })
+		wg.Go(func() { h.work(t, i, member(cl, i%3+1), 30) })
 	}
 	wg.Wait()
 	h.check(t)

@@ -1,6 +1,6 @@
 //go:build slow
 
-package dmutex
+package stories
 
 import (
 	"slices"
@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -16,18 +17,17 @@ import (
 // That must not be reported as a problem with its address.
 func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).withoutStateDirs()
-		defer w.close()
-		w.start("n01", nil)
-		w.start("n02", nil)
-		out := startLogged(w, "n03")
-		ttl := w.node(3).cfg.LeaseTTL
+		cl := newCluster(t, lab.Options{Nodes: 3, NoStateDirs: true})
+		startNode(t, cl, "n01", nil)
+		startNode(t, cl, "n02", nil)
+		out := startLogged(t, cl, "n03")
+		ttl := leaseTTL(member(cl, 3))
 		time.Sleep(2 * ttl)
 		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
-			w.net.SetOffline("n03", true)
-			results, _ := watchReady(w.node(3), span)
-			w.net.SetOffline("n03", false)
-			after, _ := watchReady(w.node(3), 5*ttl)
+			cl.Network().SetOffline("n03", true)
+			results, _ := pollReady(member(cl, 3), span)
+			cl.Network().SetOffline("n03", false)
+			after, _ := pollReady(member(cl, 3), 5*ttl)
 			if results = append(results, after...); slices.Contains(results, problem.Unreachable) || results[len(results)-1] != isReady {
 				t.Errorf("partitioned for %v: Ready returned %v", span, results)
 			}

@@ -1,4 +1,4 @@
-package dmutex_test
+package stories
 
 import (
 	"context"
@@ -26,7 +26,7 @@ const (
 	suiteToken = "0123456789abcdef0123456789abcdef"
 )
 
-// suite is a cluster of three members in virtual time.
+// suite adds two Lockers and their checks to a cluster of three members.
 type suite struct {
 	*dmutextest.Cluster
 
@@ -38,26 +38,40 @@ type suite struct {
 }
 
 func withNodeAndAgent(t *testing.T, test func(*testing.T, *suite)) {
-	t.Run("node", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, newSuite(t, false)) }) })
+	t.Run("node", func(t *testing.T) { withNode(t, test) })
 	t.Run("agent", func(t *testing.T) { withAgent(t, test) })
 }
 
-func withAgent(t *testing.T, test func(*testing.T, *suite)) {
-	synctest.Test(t, func(t *testing.T) { test(t, newSuite(t, true)) })
+func withNode(t *testing.T, test func(*testing.T, *suite)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSuite(t, startSuiteCluster(t))
+		s.want(s.own.WaitReady(s.ctx))
+		test(t, s)
+	})
 }
 
-func newSuite(t *testing.T, remote bool) *suite {
+func withAgent(t *testing.T, test func(*testing.T, *suite)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSuite(t, startSuiteCluster(t))
+		s.serveAgent()
+		s.own = s.connect(suiteToken)
+		s.want(s.own.WaitReady(s.ctx))
+		test(t, s)
+	})
+}
+
+// startSuiteCluster starts three members with the default configuration.
+func startSuiteCluster(t *testing.T) *dmutextest.Cluster {
 	c := dmutextest.NewMemory(t, dmutextest.Options{
 		Config: func(string) dmutex.Config { return dmutex.Config{} },
 	})
-	c.SetLink(dmutextest.Link{Delay: 10 * time.Millisecond})
+	c.SetLink(dmutextest.Link{Delay: oneWay})
+	return c
+}
+
+func newSuite(t *testing.T, c *dmutextest.Cluster) *suite {
 	s := &suite{Cluster: c, t: t, own: c.Node("n01").Locker, other: c.Node("n02").Locker}
 	s.ctx = s.within(time.Hour)
-	if remote {
-		s.serveAgent()
-		s.own = s.connect(suiteToken)
-	}
-	s.want(s.own.WaitReady(s.ctx))
 	return s
 }
 

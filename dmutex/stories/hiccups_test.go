@@ -1,4 +1,4 @@
-package dmutex
+package stories
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -17,18 +19,18 @@ import (
 // survivedOutage is the outage that a lease survives with the default configuration.
 const survivedOutage = 9 * time.Second
 
-// defaultWorld returns ready members with the default lease TTL.
-func defaultWorld(t *testing.T, members int) *world {
+// startWithDefaultTTL returns ready members with the default lease TTL.
+func startWithDefaultTTL(t *testing.T, members int) *lab.Cluster {
 	t.Helper()
-	return newWorld(t, members).startEach(func(c *Config) { c.LeaseTTL = proxy.DefaultLeaseTTL })
+	return startCluster(t, lab.Options{Nodes: members, Config: withLeaseTTL(proxy.DefaultLeaseTTL)})
 }
 
 // hiccups returns faults that a lease of the given node must survive. Each blocks while it lasts.
 // The argument others names the running members except for the holder.
-func hiccups(w *world, holder *Node, others []string) map[string]func() {
+func hiccups(t *testing.T, cl *lab.Cluster, holder *dmutex.Node, others []string) map[string]func() {
 	setOffline := func(offline bool, names ...string) {
 		for _, name := range names {
-			w.net.SetOffline(name, offline)
+			cl.Network().SetOffline(name, offline)
 		}
 	}
 	offline := func(names ...string) {
@@ -38,25 +40,25 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 	}
 	crash := func(gap time.Duration) {
 		for _, name := range others {
-			w.hosts.Crash(name)
+			cl.Crash(name)
 		}
 		time.Sleep(gap)
 		for _, name := range others {
-			w.start(name, func(c *Config) { c.LeaseTTL = proxy.DefaultLeaseTTL })
+			startNode(t, cl, name, nil)
 		}
 	}
 	return map[string]func(){
 		"the holder is partitioned": func() { offline(holder.Name()) },
 		"the network is down":       func() { offline(others...) },
-		"the holder is paused":      func() { <-pause(holder, survivedOutage) },
+		"the holder is paused":      func() { <-cl.Pause(holder.Name(), survivedOutage) },
 		"the others crash":          func() { crash(time.Second) },
 		"the others reboot":         func() { crash(survivedOutage) },
 		"the others crash, and then restart": func() {
 			crash(time.Second)
 			time.Sleep(time.Second)
 			for _, name := range others {
-				_ = w.hosts.Node(name).Close(w.t.Context()) // An error shows as a lost lease.
-				w.start(name, func(c *Config) { c.LeaseTTL = proxy.DefaultLeaseTTL })
+				_ = cl.Node(name).Close(t.Context()) // An error shows as a lost lease.
+				startNode(t, cl, name, nil)
 			}
 		},
 		"the others keep crashing": func() {
@@ -72,12 +74,11 @@ func hiccups(w *world, holder *Node, others []string) map[string]func() {
 func TestLeasesSurviveHiccupsWhileAMajorityIsUp(t *testing.T) {
 	for _, size := range testsize.First(1, []struct{ members, down int }{{3, 1}, {3, 0}, {5, 2}}) {
 		for _, holder := range []string{"n01", "edge"} {
-			for fault := range hiccups(nil, nil, nil) {
+			for fault := range hiccups(t, nil, nil, nil) {
 				t.Run(fmt.Sprintf("%d of %d down, %s holds, %s", size.down, size.members, holder, fault), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						w := defaultWorld(t, size.members)
-						defer w.close()
-						surviveHiccup(t, w, size.down, holder, fault)
+						cl := startWithDefaultTTL(t, size.members)
+						surviveHiccup(t, cl, size.down, holder, fault)
 					})
 				})
 			}
@@ -85,26 +86,26 @@ func TestLeasesSurviveHiccupsWhileAMajorityIsUp(t *testing.T) {
 	}
 }
 
-func surviveHiccup(t *testing.T, w *world, down int, holder, fault string) {
+func surviveHiccup(t *testing.T, cl *lab.Cluster, down int, holder, fault string) {
 	var others []string
-	for i, p := range w.peers {
+	for i, name := range cl.Members() {
 		switch {
-		case i >= len(w.peers)-down:
-			w.hosts.Crash(p.Name)
-		case p.Name != holder:
-			others = append(others, p.Name)
+		case i >= len(cl.Members())-down:
+			cl.Crash(name)
+		case name != holder:
+			others = append(others, name)
 		}
 	}
-	n := w.node(1)
+	n := member(cl, 1)
 	if holder != n.Name() {
-		n = w.newClient(holder)
+		n = newClient(t, cl, holder)
 	}
-	var leases []*Lease
+	var leases []*dmutex.Lease
 	for i := range 12 {
-		leases = append(leases, mustLockWithin(t, n.Mutex(fmt.Sprint("job", i), WithLongHold()), proxy.DefaultLeaseTTL))
+		leases = append(leases, mustLockWithin(t, n.Mutex(fmt.Sprint("job", i), dmutex.WithLongHold()), proxy.DefaultLeaseTTL))
 	}
 	time.Sleep(time.Second)
-	hiccups(w, n, others)[fault]()
+	hiccups(t, cl, n, others)[fault]()
 	time.Sleep(2 * proxy.DefaultLeaseTTL)
 	for _, lease := range leases {
 		if err := lease.Unlock(); err != nil {
@@ -115,37 +116,44 @@ func surviveHiccup(t *testing.T, w *world, down int, holder, fault string) {
 
 // timedCalls returns one call for each way in which a node uses the members. The lock "held" is
 // held by another node.
-func timedCalls() map[string]func(context.Context, *Node) error {
-	nothing := func(context.Context, *Lease) error { return nil }
-	token := func(ctx context.Context, lease *Lease) error {
-		return errorOf(lease.Token(ctx))
+func timedCalls() map[string]func(context.Context, *dmutex.Node) error {
+	token := func(ctx context.Context, lease *dmutex.Lease) error {
+		return second(lease.Token(ctx))
 	}
-	return map[string]func(context.Context, *Node) error{
-		"Do":        func(ctx context.Context, n *Node) error { return n.Mutex("x").Do(ctx, nothing) },
-		"long hold": func(ctx context.Context, n *Node) error { return n.Mutex("x", WithLongHold()).Do(ctx, nothing) },
-		"reader":    func(ctx context.Context, n *Node) error { return n.Mutex("x", WithShared()).Do(ctx, nothing) },
-		"Token":     func(ctx context.Context, n *Node) error { return n.Mutex("x").Do(ctx, token) },
-		"WithToken": func(ctx context.Context, n *Node) error { return n.Mutex("x", WithToken()).Do(ctx, token) },
-		"Semaphore": func(ctx context.Context, n *Node) error {
-			lease, err := n.Mutex("x", WithLimit(3)).Lock(ctx)
+	return map[string]func(context.Context, *dmutex.Node) error{
+		"Do": func(ctx context.Context, n *dmutex.Node) error { return n.Mutex("x").Do(ctx, nothing) },
+		"long hold": func(ctx context.Context, n *dmutex.Node) error {
+			return n.Mutex("x", dmutex.WithLongHold()).Do(ctx, nothing)
+		},
+		"reader": func(ctx context.Context, n *dmutex.Node) error {
+			return n.Mutex("x", dmutex.WithShared()).Do(ctx, nothing)
+		},
+		"Token": func(ctx context.Context, n *dmutex.Node) error { return n.Mutex("x").Do(ctx, token) },
+		"WithToken": func(ctx context.Context, n *dmutex.Node) error {
+			return n.Mutex("x", dmutex.WithToken()).Do(ctx, token)
+		},
+		"Semaphore": func(ctx context.Context, n *dmutex.Node) error {
+			lease, err := n.Mutex("x", dmutex.WithLimit(3)).Lock(ctx)
 			if err != nil {
 				return err
 			}
 			return lease.Unlock()
 		},
-		"TryDo": func(ctx context.Context, n *Node) error {
-			if err := n.Mutex("held").TryDo(ctx, nothing); !errors.Is(err, ErrBusy) && !errors.Is(err, ErrNoQuorum) {
+		"TryDo": func(ctx context.Context, n *dmutex.Node) error {
+			if err := n.Mutex("held").TryDo(ctx, nothing); !errors.Is(err, dmutex.ErrBusy) && !errors.Is(err, dmutex.ErrNoQuorum) {
 				return fmt.Errorf("the lock is not busy: %w", err)
 			}
 			return nil
 		},
-		"Update": func(ctx context.Context, n *Node) error {
-			return n.Mutex("x").Update(ctx, func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(time.Hour)} })
+		"Update": func(ctx context.Context, n *dmutex.Node) error {
+			return n.Mutex("x").Update(ctx, func(dmutex.Value) dmutex.Value {
+				return dmutex.Value{Data: []byte("v"), Expires: time.Now().Add(time.Hour)}
+			})
 		},
-		"PeekValue": func(ctx context.Context, n *Node) error { return errorOf(n.Mutex("x").Peek(ctx)) },
-		"Jobs":      func(ctx context.Context, n *Node) error { return errorOf(collect(n.Jobs(ctx, ""))) },
-		"Inspect":   func(ctx context.Context, n *Node) error { return errorOf(proxy.Of(n).Inspect(ctx, "held")) },
-		"Watch": func(ctx context.Context, n *Node) error {
+		"PeekValue": func(ctx context.Context, n *dmutex.Node) error { return second(n.Mutex("x").Peek(ctx)) },
+		"Jobs":      func(ctx context.Context, n *dmutex.Node) error { return second(collect(n.Jobs(ctx, ""))) },
+		"Inspect":   func(ctx context.Context, n *dmutex.Node) error { return second(proxy.Of(n).Inspect(ctx, "held")) },
+		"Watch": func(ctx context.Context, n *dmutex.Node) error {
 			for _, err := range n.Mutex("held").Watch(ctx) {
 				return err
 			}
@@ -158,24 +166,22 @@ func timedCalls() map[string]func(context.Context, *Node) error {
 func slowestCalls(t *testing.T, ttl time.Duration, caller string, dies bool) map[string]time.Duration {
 	slowest := make(map[string]time.Duration)
 	synctest.Test(t, func(t *testing.T) {
-		configure := func(c *Config) { c.LeaseTTL = ttl }
-		w := newWorld(t, 3).startEach(configure)
-		defer w.close()
-		defer mustUnlock(t, mustLock(t, w.newClient("holder").Mutex("held", WithLongHold())))
-		n := w.node(1)
+		cl := startCluster(t, lab.Options{Nodes: 3, Config: withLeaseTTL(ttl)})
+		defer mustUnlock(t, mustLock(t, newClient(t, cl, "holder").Mutex("held", dmutex.WithLongHold())))
+		n := member(cl, 1)
 		if caller != n.Name() {
-			n = w.newClient(caller)
+			n = newClient(t, cl, caller)
 		}
 		for _, victim := range []string{"n02", "n03"} {
 			for _, name := range slices.Sorted(maps.Keys(timedCalls())) {
 				time.Sleep(3 * ttl) // A client rests by then.
-				w.net.SetOffline(victim, dies)
+				cl.Network().SetOffline(victim, dies)
 				began := time.Now()
 				if err := timedCalls()[name](t.Context(), n); err != nil {
 					t.Errorf("%s at a TTL of %v: %v", name, ttl, err)
 				}
 				slowest[name] = max(slowest[name], time.Since(began))
-				w.net.SetOffline(victim, false)
+				cl.Network().SetOffline(victim, false)
 			}
 		}
 	})
