@@ -17,7 +17,7 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 	var away atomic.Bool
 	hosts := make(map[string]netip.AddrPort)
 	var last Config
-	nodes := startTCPWith(t, 3, func(c *Config) {
+	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) {
 		named := slices.Clone(c.Peers)
 		for i, p := range c.Peers {
 			named[i].Addr = p.Name + ".example:7970"
@@ -37,7 +37,7 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 			return []netip.AddrPort{hosts[addr]}, nil
 		}
 		last = *c
-	})
+	}})
 	defer func() { closeAll(t, nodes) }()
 	testutil.Eventually(t, "gossip to have found all", func() bool { return allAlive(nodes[0]) })
 	away.Store(true)

@@ -26,9 +26,9 @@ func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
 		want error
 	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrConfigMismatch}} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 3).withoutStateDirs()
-			defer w.close()
-			n := w.start("n01", nil)
+			cl := newCluster(t, options{members: 3, noStateDirs: true})
+			defer cl.close()
+			n := cl.start("n01", nil)
 			time.Sleep(2 * n.cfg.LeaseTTL) // Wait until the startup wait is over.
 			for _, name := range []string{"n02", "n03"} {
 				n.net.PeerMismatch(transport.MismatchError{Kind: test.kind, Peer: name})

@@ -32,7 +32,7 @@ func startSteady(b *testing.B, members int) []*Node {
 // startSteadyWith is like startSteady, but calls change with the configuration of each member.
 func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	b.Helper()
-	nodes := startTCPWith(b, members, change)
+	nodes := startTCP(b, socketOptions{members: members, config: change})
 	steady := func() bool {
 		for _, n := range nodes {
 			for _, m := range n.view().Peers {

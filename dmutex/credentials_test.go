@@ -182,10 +182,10 @@ func TestPrintingAConfigShowsNoSecret(t *testing.T) {
 func TestTLSEndToEnd(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ca := testca.New(t)
-	nodes := startTCPWith(t, 3, func(c *Config) {
+	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) {
 		withStateDir(c)
 		secure(t, ca, c)
-	})
+	}})
 	defer closeAll(t, nodes)
 	cfg := insecureConfig()
 	cfg.Name, cfg.Peers, cfg.Role, cfg.Credentials = "client", nodes[0].cfg.Peers, RoleClient, keyDir(t, ca.PEM, ca.Client(cfg.Cluster, ""))

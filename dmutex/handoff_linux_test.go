@@ -28,33 +28,33 @@ func atCheckpoint(fault diskFault) diskFault {
 }
 
 // runOnBreakableDisk restarts the member a, and acquires a lease with a ticket there.
-func (s *site) runOnBreakableDisk() (*breakableDisk, *Lease) {
-	disk := breakable(s.disk("a"))
-	s.stop("a")
-	a := s.start("a", func(c *Config) {
-		s.settings("run", "a", "abc")(c)
+func (cl *cluster) runOnBreakableDisk() (*breakableDisk, *Lease) {
+	disk := breakable(cl.disk("a"))
+	cl.stop("a")
+	a := cl.start("a", func(c *Config) {
+		cl.settings("run", "a", "abc")(c)
 		c.inputs().Disk = disk
 	})
-	return disk, mustLock(s.t, a.Mutex("l", withTicket("t")))
+	return disk, mustLock(cl.t, a.Mutex("l", withTicket("t")))
 }
 
 // wantDrain checks that a fails to suspend for the given reason, and that its lease then lasts
 // until it is unlocked.
-func (s *site) wantDrain(lease *Lease, reason string) {
-	s.t.Helper()
-	if err := proxy.Of(s.at("a")).Suspend(); err == nil || !strings.Contains(err.Error(), reason) {
-		s.t.Fatalf("got %v, want %q", err, reason)
+func (cl *cluster) wantDrain(lease *Lease, reason string) {
+	cl.t.Helper()
+	if err := proxy.Of(cl.at("a")).Suspend(); err == nil || !strings.Contains(err.Error(), reason) {
+		cl.t.Fatalf("got %v, want %q", err, reason)
 	}
 	for range 30 {
-		time.Sleep(s.ttl / 10)
-		if _, err := s.disk("a").Stat(checkpointFile); err == nil || lease.Remaining() < s.ttl/3 {
-			s.t.Fatalf("got a lease of %v and %v, want a renewed lease and no checkpoint", lease.Remaining(), err)
+		time.Sleep(cl.ttl / 10)
+		if _, err := cl.disk("a").Stat(checkpointFile); err == nil || lease.Remaining() < cl.ttl/3 {
+			cl.t.Fatalf("got a lease of %v and %v, want a renewed lease and no checkpoint", lease.Remaining(), err)
 		}
 	}
-	s.wantBusy("l", true)
-	mustUnlock(s.t, lease)
-	s.do("wait")
-	s.wantBusy("l", false)
+	cl.wantBusy("l", true)
+	mustUnlock(cl.t, lease)
+	cl.do("wait")
+	cl.wantBusy("l", false)
 }
 
 // Each fault begins at the last moment, so that the node cannot have foreseen it.
@@ -63,7 +63,7 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 	const slow = "does not finish"
 	for name, tt := range map[string]struct {
 		fault  diskFault
-		before func(*site, *Lease)
+		before func(*cluster, *Lease)
 		reason string
 	}{
 		"full disk":              {fault: fails("write", syscall.ENOSPC), reason: "no space"},
@@ -79,33 +79,33 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 		"hanging write":          {fault: atCheckpoint(hangs("write", testTTL/2)), reason: slow},
 		"hanging check": {
 			fault: hangs("check", testTTL), reason: slow,
-			before: func(*site, *Lease) { time.Sleep(testTTL / 4) },
+			before: func(*cluster, *Lease) { time.Sleep(testTTL / 4) },
 		},
 		"hanging log of values": {
 			fault: hangs("append", testTTL), reason: slow,
-			before: func(s *site, lease *Lease) {
-				_ = lease.Update(s.t.Context(), func(Value) Value { return Value{Data: []byte("v")} })
+			before: func(cl *cluster, lease *Lease) {
+				_ = lease.Update(cl.t.Context(), func(Value) Value { return Value{Data: []byte("v")} })
 			},
 		},
-		"wiped directory":    {before: func(s *site, _ *Lease) { s.memory("a").Wipe() }, reason: statedir.StateFile},
-		"damaged state file": {before: func(s *site, _ *Lease) { _ = s.disk("a").Write(statedir.StateFile, 0, []byte("x"), true) }, reason: "damaged"},
-		"missing log":        {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.LogFile) }, reason: statedir.LogFile},
-		"missing ID file":    {before: func(s *site, _ *Lease) { _ = s.disk("a").Remove(statedir.IDFile) }, reason: statedir.IDFile},
-		"restored ID file": {reason: "a copy", before: func(s *site, _ *Lease) {
-			_ = s.disk("a").Remove(statedir.IDFile)
-			_ = s.disk("a").Create(statedir.IDFile, 0o600)
+		"wiped directory":    {before: func(cl *cluster, _ *Lease) { cl.memory("a").Wipe() }, reason: statedir.StateFile},
+		"damaged state file": {before: func(cl *cluster, _ *Lease) { _ = cl.disk("a").Write(statedir.StateFile, 0, []byte("x"), true) }, reason: "damaged"},
+		"missing log":        {before: func(cl *cluster, _ *Lease) { _ = cl.disk("a").Remove(statedir.LogFile) }, reason: statedir.LogFile},
+		"missing ID file":    {before: func(cl *cluster, _ *Lease) { _ = cl.disk("a").Remove(statedir.IDFile) }, reason: statedir.IDFile},
+		"restored ID file": {reason: "a copy", before: func(cl *cluster, _ *Lease) {
+			_ = cl.disk("a").Remove(statedir.IDFile)
+			_ = cl.disk("a").Create(statedir.IDFile, 0o600)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {
-				disk, lease := s.runOnBreakableDisk()
+			runCluster(t, options{steps: "found abc abc, wait"}, func(_ *testing.T, cl *cluster) {
+				disk, lease := cl.runOnBreakableDisk()
 				if tt.fault != nil {
 					disk.fault.Store(&tt.fault)
 				}
 				if tt.before != nil {
-					tt.before(s, lease)
+					tt.before(cl, lease)
 				}
-				s.wantDrain(lease, tt.reason)
+				cl.wantDrain(lease, tt.reason)
 			})
 		})
 	}
@@ -113,24 +113,24 @@ func TestNodeThatCannotSaveItsLeasesKeepsThem(t *testing.T) {
 
 // The next process syncs the directory twice before it renews a lease.
 func TestNodeWithASlowDiskKeepsItsLeases(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(_ *testing.T, s *site) {
-		disk, lease := s.runOnBreakableDisk()
+	runCluster(t, options{steps: "found abc abc, wait"}, func(_ *testing.T, cl *cluster) {
+		disk, lease := cl.runOnBreakableDisk()
 		disk.fault.Store(new(hangs("sync", testTTL/3)))
-		s.wantDrain(lease, "does not finish")
+		cl.wantDrain(lease, "does not finish")
 	})
 }
 
 // While members are down, a lease does not outlast the pause for a checkpoint that hangs.
 func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 	for _, op := range []string{"check", "create", "write", "remove"} {
-		atSite(t, "found abcde abcde, wait", func(t *testing.T, s *site) {
-			disk := breakable(s.disk("a"))
-			s.stop("a")
-			a := s.start("a", func(c *Config) {
-				s.settings("run", "a", "abcde")(c)
+		runCluster(t, options{steps: "found abcde abcde, wait"}, func(t *testing.T, cl *cluster) {
+			disk := breakable(cl.disk("a"))
+			cl.stop("a")
+			a := cl.start("a", func(c *Config) {
+				cl.settings("run", "a", "abcde")(c)
 				c.inputs().Disk = disk
 			})
-			s.do("kill de, wait")
+			cl.do("kill de, wait")
 			var leases []*Lease
 			for _, name := range letters("lmnopqrs") {
 				leases = append(leases, mustLock(t, a.Mutex(name, withTicket("t"))))
@@ -147,58 +147,58 @@ func TestHangingDiskDoesNotPauseTheNode(t *testing.T) {
 				_ = lease.Unlock()
 			}
 			disk.fault.Store(nil)
-			s.do("wait")
+			cl.do("wait")
 		})
 	}
 }
 
 func TestNodeThatCannotWriteCheckpointsKeepsItsLeases(t *testing.T) {
-	atSite(t, "found bcd bcd, client a bcd, wait", func(t *testing.T, s *site) {
-		s.wantDrain(mustLock(t, s.at("a").Mutex("l", withTicket("t"))), "needs a state directory")
+	runCluster(t, options{steps: "found bcd bcd, client a bcd, wait"}, func(t *testing.T, cl *cluster) {
+		cl.wantDrain(mustLock(t, cl.at("a").Mutex("l", withTicket("t"))), "needs a state directory")
 	})
-	atSite(t, "found abc abc, wait, stop abc", func(t *testing.T, s *site) {
-		s.ttl *= 2
-		s.do("fill a, run abc abc, wait")
-		lease := mustLock(t, s.at("a").Mutex("l", withTicket("t")))
-		s.memory("a").SetFull(false) // The node has not repeated its write yet.
-		s.wantDrain(lease, "could not record its lease TTL")
+	runCluster(t, options{steps: "found abc abc, wait, stop abc"}, func(t *testing.T, cl *cluster) {
+		cl.ttl *= 2
+		cl.do("fill a, run abc abc, wait")
+		lease := mustLock(t, cl.at("a").Mutex("l", withTicket("t")))
+		cl.memory("a").SetFull(false) // The node has not repeated its write yet.
+		cl.wantDrain(lease, "could not record its lease TTL")
 	})
 }
 
 // The next process may find a checkpoint whose rename hangs, and would lack any further grant.
 func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		disk, lease := s.runOnBreakableDisk()
+	runCluster(t, options{steps: "found abc abc, wait"}, func(t *testing.T, cl *cluster) {
+		disk, lease := cl.runOnBreakableDisk()
 		disk.fault.Store(new(atCheckpoint(hangs("rename", testTTL/2))))
-		if err := proxy.Of(s.at("a")).Suspend(); err != nil {
+		if err := proxy.Of(cl.at("a")).Suspend(); err != nil {
 			t.Errorf("got %v, want that the node has stopped", err)
 		}
-		s.wantHandoff(lease)
+		cl.wantHandoff(lease)
 	})
 }
 
 // wantHandoff restarts a, and checks that its next process keeps the lease.
-func (s *site) wantHandoff(lease *Lease) {
-	s.t.Helper()
-	if err := proxy.Of(s.at("a")).Suspend(); err != nil || !errors.Is(lease.Unlock(), proxy.ErrSuspended) {
-		s.t.Fatalf("got %v, want a suspended lease", err)
+func (cl *cluster) wantHandoff(lease *Lease) {
+	cl.t.Helper()
+	if err := proxy.Of(cl.at("a")).Suspend(); err != nil || !errors.Is(lease.Unlock(), proxy.ErrSuspended) {
+		cl.t.Fatalf("got %v, want a suspended lease", err)
 	}
-	after, err := proxy.Of(s.run("a")).Claim(s.t.Context(), "l", "t")
+	after, err := proxy.Of(cl.run("a")).Claim(cl.t.Context(), "l", "t")
 	if err != nil {
-		s.t.Fatal(err)
+		cl.t.Fatal(err)
 	}
-	s.do("wait")
+	cl.do("wait")
 	if err := after.Unlock(); err != nil {
-		s.t.Error(err)
+		cl.t.Error(err)
 	}
 }
 
 func TestLeaseSurvivesARestartInTheStartupWait(t *testing.T) {
-	atSite(t, "found abc abc, wait, kill a, run a abc", func(t *testing.T, s *site) {
-		lease := mustLock(t, s.at("a").Mutex("l", withTicket("t")))
-		if !statusOf(s.at("a")).Starting {
+	runCluster(t, options{steps: "found abc abc, wait, kill a, run a abc"}, func(t *testing.T, cl *cluster) {
+		lease := mustLock(t, cl.at("a").Mutex("l", withTicket("t")))
+		if !statusOf(cl.at("a")).Starting {
 			t.Fatal("the startup wait is over")
 		}
-		s.wantHandoff(lease)
+		cl.wantHandoff(lease)
 	})
 }

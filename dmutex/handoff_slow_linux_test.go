@@ -20,16 +20,16 @@ func TestLeaseSurvivesARestartWhateverOtherNodesHold(t *testing.T) {
 		"a member is down":   {"found abc abc, wait, kill c, wait", "b", 2100},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSiteWithTTL(t, ttl, tt.steps, func(t *testing.T, s *site) {
-				lease := mustLock(t, s.at("a").Mutex("l", withTicket("t"), WithLongHold()))
+			runCluster(t, options{leaseTTL: ttl, steps: tt.steps}, func(t *testing.T, cl *cluster) {
+				lease := mustLock(t, cl.at("a").Mutex("l", withTicket("t"), WithLongHold()))
 				var others Leases
 				for _, holder := range letters(tt.holders) {
 					for i := range tt.each {
-						others = append(others, mustLock(t, s.at(holder).Mutex(fmt.Sprint(holder, i), WithLongHold())))
+						others = append(others, mustLock(t, cl.at(holder).Mutex(fmt.Sprint(holder, i), WithLongHold())))
 					}
 				}
-				s.do("wait")
-				s.wantHandoff(lease)
+				cl.do("wait")
+				cl.wantHandoff(lease)
 				if err := others.Unlock(); err != nil {
 					t.Errorf("other nodes: %.200v", err)
 				}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
-	g := newBusyCluster(t)
+	v := startVictims(t)
 	const sockets = 900
 	starts := [][]byte{nil, {0x16}, {0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, {0x16, 3, 1, 0x40, 0}}
 	conns := make([]net.Conn, 0, sockets)
@@ -23,20 +23,20 @@ func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 		}
 	}()
 	for i := range sockets {
-		conn, err := net.Dial("tcp", g.target().Status().Addr)
+		conn, err := net.Dial("tcp", v.target().Status().Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		conns = append(conns, conn)
 		_, _ = conn.Write(starts[i%len(starts)]) // Ignore the error: excess connections are closed.
 	}
-	testutil.Eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-550 })
-	if open := snapshot(g.target()).Port.Open; open > 550 {
+	testutil.Eventually(t, "most connections to be refused", func() bool { return snapshot(v.target()).Port.TooManyPending >= sockets-550 })
+	if open := snapshot(v.target()).Port.Open; open > 550 {
 		t.Errorf("%d connections are open, want at most 512 incomplete ones and those of the members", open)
 	}
-	g.expectHandoffs()
-	testutil.Eventually(t, "the other connections to time out", func() bool { return snapshot(g.target()).Port.Open < 30 })
-	g.expectHandoffs()
+	v.expectHandoffs()
+	testutil.Eventually(t, "the other connections to time out", func() bool { return snapshot(v.target()).Port.Open < 30 })
+	v.expectHandoffs()
 }
 
 // When a node no longer trusts a CA, it refuses new connections with certificates of that CA and
@@ -46,11 +46,11 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 	ca, next := testca.New(t), testca.New(t)
 	both := append(append([]byte(nil), ca.PEM...), next.PEM...)
 	var pairs []testca.Pair
-	nodes := startTCPWith(t, 3, func(c *Config) {
+	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) {
 		pair := next.Member(c.Cluster, c.Name)
 		c.Credentials = keyDir(t, both, pair) // The members already use the new CA.
 		pairs = append(pairs, pair)
-	})
+	}})
 	defer closeAll(t, nodes)
 	start := func(issuer *testca.CA, name string) *Node {
 		cfg := insecureConfig()

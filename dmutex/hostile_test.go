@@ -25,64 +25,70 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// busyCluster is a cluster with TLS whose members constantly hand off one lock.
-type busyCluster struct {
+// victims are members with TLS that constantly hand off one lock while a test attacks them.
+type victims struct {
 	t        *testing.T
 	ca       *testca.CA
 	nodes    []*Node
-	log      testutil.Log
+	log      *testutil.Log
 	resource *testutil.Resource
 }
 
-func newBusyCluster(t *testing.T) *busyCluster {
+// startVictims starts three members on real sockets, and their workload.
+func startVictims(t *testing.T) *victims {
 	t.Helper()
-	g := &busyCluster{t: t, ca: testca.New(t), resource: testutil.NewResource(t)}
-	logger := logrus.New()
-	logger.SetOutput(&g.log)
-	g.nodes = startTCPWith(t, 3, func(c *Config) {
-		secure(t, g.ca, c)
+	ca, log, logger := testca.New(t), new(testutil.Log), logrus.New()
+	logger.SetOutput(log)
+	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) {
+		secure(t, ca, c)
 		c.Logger = logger
-	})
+	}})
+	v := &victims{t: t, ca: ca, nodes: nodes, log: log, resource: testutil.NewResource(t)}
+	v.keepBusy()
+	return v
+}
+
+// keepBusy lets the nodes hand off a lock until the test ends.
+func (v *victims) keepBusy() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	for _, n := range g.nodes {
-		wg.Go(func() { g.pass(ctx, n) })
+	for _, n := range v.nodes {
+		wg.Go(func() { v.pass(ctx, n) })
 	}
-	t.Cleanup(func() {
+	v.t.Cleanup(func() {
 		cancel()
 		wg.Wait()
-		closeAll(t, g.nodes)
+		closeAll(v.t, v.nodes)
 	})
-	return g
 }
 
 // pass acquires and releases the lock until ctx ends, and checks that there is no other holder.
-func (g *busyCluster) pass(ctx context.Context, n *Node) {
+func (v *victims) pass(ctx context.Context, n *Node) {
 	for ctx.Err() == nil {
 		lease, err := n.Mutex("busy").Lock(ctx)
 		if err != nil {
 			if ctx.Err() == nil {
-				g.t.Errorf("%s: %v", n.Name(), err)
+				v.t.Errorf("%s: %v", n.Name(), err)
 			}
 			return
 		}
-		leave := g.resource.Enter(n.Name())
+		leave := v.resource.Enter(n.Name())
 		leave()
 		if err := lease.Unlock(); err != nil && ctx.Err() == nil {
-			g.t.Errorf("%s: unlock: %v", n.Name(), err)
+			v.t.Errorf("%s: unlock: %v", n.Name(), err)
 		}
 	}
 }
 
 // expectHandoffs waits until the lock has been acquired 20 more times.
-func (g *busyCluster) expectHandoffs() {
-	g.t.Helper()
-	from := g.resource.Total()
-	testutil.Eventually(g.t, "the lock to be handed off", func() bool { return g.resource.Total() >= from+20 })
+func (v *victims) expectHandoffs() {
+	v.t.Helper()
+	from := v.resource.Total()
+	testutil.Eventually(v.t, "the lock to be handed off", func() bool { return v.resource.Total() >= from+20 })
 }
 
 // target returns the node that is attacked.
-func (g *busyCluster) target() *Node { return g.nodes[0] }
+func (v *victims) target() *Node { return v.nodes[0] }
 
 // rawHello returns the first bytes that a node sends: the preamble, a frame header, and an array of
 // kind, version, role (1 for a member, 2 for a client), cluster, name and expected peer name.
@@ -93,15 +99,15 @@ func rawHello(role byte, name, expected string) []byte {
 }
 
 // probe connects to the target, sends some bytes, and returns everything that it receives.
-func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
-	g.t.Helper()
-	conn, err := net.Dial("tcp", g.target().Status().Addr)
+func (v *victims) probe(config *tls.Config, send []byte) []byte {
+	v.t.Helper()
+	conn, err := net.Dial("tcp", v.target().Status().Addr)
 	if err != nil {
-		g.t.Fatal(err)
+		v.t.Fatal(err)
 	}
 	defer conn.Close()
 	if err := conn.SetDeadline(time.Now().Add(testutil.Patience)); err != nil {
-		g.t.Fatal(err)
+		v.t.Fatal(err)
 	}
 	if config != nil {
 		conn = tls.Client(conn, config)
@@ -109,7 +115,7 @@ func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 	_, _ = conn.Write(send) // A refusal shows up in the read below.
 	got, err := io.ReadAll(conn)
 	if ne, ok := err.(net.Error); ok && ne.Timeout() { //nolint:errorlint // as it comes from the socket
-		g.t.Errorf("still open after %v", testutil.Patience)
+		v.t.Errorf("still open after %v", testutil.Patience)
 	}
 	return got
 }
@@ -117,8 +123,8 @@ func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 // The node sends nothing to an unauthenticated peer. It counts and logs the reason, and keeps
 // granting locks.
 func TestUnauthenticatedPeersAreRefused(t *testing.T) {
-	g := newBusyCluster(t)
-	ca, other := g.ca, testca.New(t)
+	v := startVictims(t)
+	ca, other := v.ca, testca.New(t)
 	asMember, asClient := rawHello(1, "n02", "n01"), rawHello(2, "x", "n01")
 	with := func(p testca.Pair) *tls.Config { return testca.InsecureConfig(t, p, mtls.Protocol) }
 	for _, c := range []struct {
@@ -143,21 +149,21 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 		{"web client", testca.InsecureConfig(t, ca.Client("dmutex", "x"), "h2"), nil, mtls.ReasonOther},
 	} {
 		t.Run(c.who, func(t *testing.T) {
-			counted := func() uint64 { return snapshot(g.target()).Refused[c.reason] }
+			counted := func() uint64 { return snapshot(v.target()).Refused[c.reason] }
 			before := counted()
 			want := ""
 			if c.config == nil {
 				want = mtls.Mismatch
 			}
-			if got := g.probe(c.config, c.send); string(got) != want {
+			if got := v.probe(c.config, c.send); string(got) != want {
 				t.Errorf("the peer received %q, want %q", got, want)
 			}
 			testutil.Eventually(t, "the refusal to be counted", func() bool { return counted() > before })
-			testutil.Eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(g.log.String(), string(c.reason)) })
-			g.expectHandoffs()
+			testutil.Eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(v.log.String(), string(c.reason)) })
+			v.expectHandoffs()
 		})
 	}
-	if got := strings.Count(g.log.String(), "connection refused: "+string(mtls.ReasonWrongName)); got != 1 {
+	if got := strings.Count(v.log.String(), "connection refused: "+string(mtls.ReasonWrongName)); got != 1 {
 		t.Errorf("%d lines about one reason, want one", got)
 	}
 }
@@ -166,7 +172,7 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 // from the other members.
 func TestNodeSendsNothingToAnImposter(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
-	nodes := startTLS(t, ca, 3)
+	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) { secure(t, ca, c) }})
 	defer closeAll(t, nodes)
 	for name, c := range map[string]struct {
 		pair testca.Pair // empty for a connection without TLS
@@ -242,24 +248,24 @@ func imposter(t *testing.T, p testca.Pair, heard chan<- []byte) (addr string) {
 
 func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 	testsize.SkipUnlessFull(t)
-	g := newBusyCluster(t)
+	v := startVictims(t)
 	config := testca.InsecureConfig(t, testca.Pair{}, mtls.Protocol)
 	for i := range 2000 {
-		conn, err := net.Dial("tcp", g.target().Status().Addr)
+		conn, err := net.Dial("tcp", v.target().Status().Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if i%50 == 0 {
 			conn.Close()
-			g.probe(config, nil) // This connection lasts until it is refused.
+			v.probe(config, nil) // This connection lasts until it is refused.
 			continue
 		}
 		conn.Close()
 	}
-	g.expectHandoffs()
+	v.expectHandoffs()
 	cfg := insecureConfig()
-	cfg.Name, cfg.Peers, cfg.Role, cfg.Credentials = "new", g.nodes[0].cfg.Peers, RoleClient, keyDir(t, g.ca.PEM, g.ca.Client(cfg.Cluster, "new"))
-	cfg.LeaseTTL = g.nodes[0].cfg.LeaseTTL
+	cfg.Name, cfg.Peers, cfg.Role, cfg.Credentials = "new", v.nodes[0].cfg.Peers, RoleClient, keyDir(t, v.ca.PEM, v.ca.Client(cfg.Cluster, "new"))
+	cfg.LeaseTTL = v.nodes[0].cfg.LeaseTTL
 	client, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -268,7 +274,7 @@ func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 	began := time.Now()
 	mustUnlock(t, mustLock(t, client.Mutex("x")))
 	t.Logf("a new client acquired its first lock after %v", time.Since(began))
-	testutil.Eventually(t, "the remaining connections to close", func() bool { return snapshot(g.target()).Port.Open < 30 })
+	testutil.Eventually(t, "the remaining connections to close", func() bool { return snapshot(v.target()).Port.Open < 30 })
 }
 
 // inbox is a transport handler that queues the messages that it receives.
@@ -286,14 +292,14 @@ func (inbox) PeerGone(string)                      {}
 func (inbox) PeerMismatch(transport.MismatchError) {}
 
 func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
-	g := newBusyCluster(t)
+	v := startVictims(t)
 	peers := map[string]string{}
-	for _, n := range g.nodes {
+	for _, n := range v.nodes {
 		peers[n.Name()] = n.Status().Addr
 	}
 	h := inbox{make(chan node.Message, 64)}
 	client := transport.NewTCP(transport.TCPConfig{
-		Name: "x", Cluster: "dmutex", Peers: peers, TLS: g.ca.Credentials(g.ca.Client("dmutex", "x")),
+		Name: "x", Cluster: "dmutex", Peers: peers, TLS: v.ca.Credentials(v.ca.Client("dmutex", "x")),
 	})
 	if err := client.Start(h); err != nil {
 		t.Fatal(err)
@@ -320,8 +326,8 @@ func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
 		sent += 2001
 		testutil.Eventually(t, "the hostile messages to be sent", func() bool { s := client.Stats(); return s.FramesOut+s.DroppedFull == sent })
 	}
-	g.expectHandoffs()
-	for _, n := range g.nodes {
+	v.expectHandoffs()
+	for _, n := range v.nodes {
 		if err := n.Ready(); err != nil {
 			t.Errorf("%s: %v", n.Name(), err)
 		}

@@ -66,10 +66,10 @@ func TestIdleLeasesCauseFewWakeupsAndChecks(t *testing.T) {
 						c.inputs().Now = func() time.Duration { readings.Add(1); return now() }
 					}
 				}
-				w := newWorld(t, 3).startEach(configure)
-				defer w.close()
-				w.start("edge", configure)
-				lease := holdIdle(t, w.hosts.Node(tt.holder), count, tt.opt)[0]
+				cl := newCluster(t, options{members: 3}).startEach(configure)
+				defer cl.close()
+				cl.start("edge", configure)
+				lease := holdIdle(t, cl.hosts.Node(tt.holder), count, tt.opt)[0]
 				ttl := lease.backend.ttl()
 				readings.Store(0)
 				time.Sleep(2 * ttl)
@@ -89,16 +89,16 @@ func TestIdleLeasesAreWarnedInTime(t *testing.T) {
 	const count, ttl, tolerance = 800, proxy.DefaultLeaseTTL, 750 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		var seen warnings
-		w := newWorld(t, 3).startEach(func(c *Config) {
+		cl := newCluster(t, options{members: 3}).startEach(func(c *Config) {
 			c.LeaseTTL = ttl
 			seen.listen(c)
 		})
-		defer w.close()
-		holdIdle(t, w.node(1), count, WithLongHold())
+		defer cl.close()
+		holdIdle(t, cl.node(1), count, WithLongHold())
 		for phase := time.Duration(0); phase < ttl/4; phase += 700 * time.Millisecond {
-			w.net.SetOffline("n01", true)
+			cl.net.SetOffline("n01", true)
 			time.Sleep(ttl / 2)
-			w.net.SetOffline("n01", false)
+			cl.net.SetOffline("n01", false)
 			time.Sleep(ttl + phase)
 			synctest.Wait() // Wait for the callback.
 			if len(seen.events) != 2*count {
@@ -118,14 +118,14 @@ func TestIdleLeasesAreWarnedInTime(t *testing.T) {
 func TestIdleLeasesAreNotWarnedWhileLinksSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen warnings
-		w := newWorld(t, 3).startEach(func(c *Config) {
+		cl := newCluster(t, options{members: 3}).startEach(func(c *Config) {
 			c.LeaseTTL = proxy.DefaultLeaseTTL
 			seen.listen(c)
 		})
-		defer w.close()
-		holdIdle(t, w.node(1), 300, WithLongHold())
+		defer cl.close()
+		holdIdle(t, cl.node(1), 300, WithLongHold())
 		for delay := oneWay; delay < 2*time.Second; delay += 50 * time.Millisecond {
-			w.setDelays("n01", delay, "n02", "n03")
+			cl.setDelays("n01", delay, "n02", "n03")
 			time.Sleep(2 * time.Second)
 		}
 		synctest.Wait() // Wait for the callback.

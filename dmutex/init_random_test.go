@@ -33,7 +33,7 @@ func TestInitNeverFoundsTwoClusters(t *testing.T) {
 	first := testseed.New(t)
 	var total foundingCounts
 	for seed := first; seed < first+uint64(*initSeeds) && !t.Failed(); seed++ {
-		atSite(t, "", func(_ *testing.T, s *site) { newFoundings(s, seed, &total).run() })
+		runCluster(t, options{}, func(_ *testing.T, cl *cluster) { newFoundings(cl, seed, &total).run() })
 	}
 	t.Logf("%d seeds from %d: %+v", *initSeeds, first, total)
 }
@@ -48,7 +48,7 @@ type foundingCounts struct {
 
 // foundings is one run of TestInitNeverFoundsTwoClusters.
 type foundings struct {
-	*site
+	*cluster
 
 	seed      uint64
 	random    *rand.Rand
@@ -69,16 +69,16 @@ type foundings struct {
 	lastCall time.Time // when a call last returned
 }
 
-func newFoundings(s *site, seed uint64, counts *foundingCounts) *foundings {
+func newFoundings(cl *cluster, seed uint64, counts *foundingCounts) *foundings {
 	f := &foundings{
-		site: s, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), counts: counts,
+		cluster: cl, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), counts: counts,
 		wiped: make(map[string]time.Time), created: make(map[uint64]time.Time),
 		clusters: make(map[uint64]bool),
 	}
 	f.names = []string{"abc", "abcde"}[f.random.IntN(2)]
 	delay := time.Millisecond + f.upTo(150*time.Millisecond)
 	f.roundTrip = 2 * delay
-	s.net.SetAll(testbed.Link{Delay: delay, Jitter: delay / 2})
+	cl.net.SetAll(testbed.Link{Delay: delay, Jitter: delay / 2})
 	return f
 }
 

@@ -24,21 +24,21 @@ func TestNoPeriodRunsTwiceWhileTheClocksAreWithinTheBound(t *testing.T) {
 	}
 	for _, walls := range all[:testsize.Of(2, len(all))] {
 		t.Run(fmt.Sprint(walls), func(t *testing.T) {
-			atSiteWithTTL(t, 15*time.Second, "", func(_ *testing.T, s *site) {
-				s.walls = walls
+			runCluster(t, options{leaseTTL: 15 * time.Second}, func(_ *testing.T, cl *cluster) {
+				cl.walls = walls
 				ran := make(map[time.Time]string)
 				for _, steps := range []string{"found abc abc, wait", "kill c", "run c abc"} {
-					s.do(steps)
+					cl.do(steps)
 					for range 40 {
 						time.Sleep(time.Until(time.Now().Add(10 * time.Second).Truncate(10 * time.Second)))
-						s.askOnce("a", ran)
-						s.askOnce("b", ran)
+						cl.askOnce("a", ran)
+						cl.askOnce("b", ran)
 					}
 				}
 				if len(ran) < 120 {
 					t.Errorf("only %d of 120 periods have a run", len(ran))
 				}
-				if log := s.log.String(); !strings.Contains(log, "in the future") || strings.Contains(log, "ignoring a run") {
+				if log := cl.log.String(); !strings.Contains(log, "in the future") || strings.Contains(log, "ignoring a run") {
 					t.Error("want a warning about a run in the future, and no run ignored")
 				}
 			})
@@ -47,17 +47,17 @@ func TestNoPeriodRunsTwiceWhileTheClocksAreWithinTheBound(t *testing.T) {
 }
 
 // askOnce asks for a job with a period of 10 seconds, and records the host that runs each period.
-func (s *site) askOnce(host string, ran map[time.Time]string) {
-	period := time.Now().Add(s.walls[host]).Truncate(10 * time.Second)
-	_, err := s.at(host).Mutex("job").DoOnce(s.t.Context(), Schedule{Period: "10s UTC", Attempts: 1}, func(context.Context, *Lease) error {
+func (cl *cluster) askOnce(host string, ran map[time.Time]string) {
+	period := time.Now().Add(cl.walls[host]).Truncate(10 * time.Second)
+	_, err := cl.at(host).Mutex("job").DoOnce(cl.t.Context(), Schedule{Period: "10s UTC", Attempts: 1}, func(context.Context, *Lease) error {
 		if ran[period] != "" {
-			s.t.Errorf("the period %v runs on %s and on %s", period, ran[period], host)
+			cl.t.Errorf("the period %v runs on %s and on %s", period, ran[period], host)
 		}
 		ran[period] = host
 		return nil
 	})
 	if err != nil {
-		s.t.Errorf("%s: %v", host, err)
+		cl.t.Errorf("%s: %v", host, err)
 	}
 }
 
@@ -68,35 +68,35 @@ func TestStatusBlamesAClockOnlyIfAMajorityContradictsIt(t *testing.T) {
 		time.Hour:          "the clock of b is 1h0m0s ahead",
 		-59 * time.Second:  "",
 	} {
-		atSite(t, "", func(t *testing.T, s *site) {
+		runCluster(t, options{}, func(t *testing.T, cl *cluster) {
 			want := func(text string) {
 				t.Helper()
 				for _, name := range letters("abx") {
-					s.wake(name)
-					s.do("wait")
-					got := problem.Select(s.at(name).Status().Warnings, problem.Warning)
+					cl.wake(name)
+					cl.do("wait")
+					got := problem.Select(cl.at(name).Status().Warnings, problem.Warning)
 					if len(got) != min(1, len(blame)) || blame != "" && !strings.Contains(got[0].String(), text) {
 						t.Errorf("with an error of %v, %s warns %q, want %q", wrong, name, got, text)
 					}
 				}
 			}
-			s.walls["b"] = wrong
-			s.do("found abc abc, client x abc, wait")
+			cl.walls["b"] = wrong
+			cl.do("found abc abc, client x abc, wait")
 			want(blame)
-			s.do("kill c, wait")
+			cl.do("kill c, wait")
 			want(fmt.Sprintf("the clocks of the members disagree by %v", wrong.Abs()))
 		})
 	}
 }
 
 func TestStatusWarnsOfAnyTwoMembersThatAreAMinuteApart(t *testing.T) {
-	atSite(t, "", func(t *testing.T, s *site) {
-		s.walls = map[string]time.Duration{"a": -55 * time.Second, "b": 55 * time.Second, "x": time.Hour}
+	runCluster(t, options{}, func(t *testing.T, cl *cluster) {
+		cl.walls = map[string]time.Duration{"a": -55 * time.Second, "b": 55 * time.Second, "x": time.Hour}
 		for _, steps := range []string{"found abc abc, client x abc, wait", "kill c, wait"} {
-			s.do(steps)
-			s.wake("x")
-			s.do("wait")
-			got := fmt.Sprint(s.at("x").Status().Warnings)
+			cl.do(steps)
+			cl.wake("x")
+			cl.do("wait")
+			got := fmt.Sprint(cl.at("x").Status().Warnings)
 			if !strings.Contains(got, "disagree by 1m50s") || !strings.Contains(got, "the clock of x") {
 				t.Errorf("after %q, the warnings are %s", steps, got)
 			}
@@ -105,12 +105,12 @@ func TestStatusWarnsOfAnyTwoMembersThatAreAMinuteApart(t *testing.T) {
 }
 
 func TestJobOfASlowClockIsNotOverdue(t *testing.T) {
-	atSite(t, "", func(t *testing.T, s *site) {
-		s.walls["a"] = -290 * time.Second
-		s.do("found abc abc, wait")
-		s.askOnce("a", make(map[time.Time]string))
+	runCluster(t, options{}, func(t *testing.T, cl *cluster) {
+		cl.walls["a"] = -290 * time.Second
+		cl.do("found abc abc, wait")
+		cl.askOnce("a", make(map[time.Time]string))
 		for _, wantOK := range []bool{true, false} {
-			if job, err := s.at("b").Mutex("job").Job(t.Context()); err != nil || job.OK() != wantOK {
+			if job, err := cl.at("b").Mutex("job").Job(t.Context()); err != nil || job.OK() != wantOK {
 				t.Errorf("the state is %s and the error is %v, want OK to be %t", job.State, err, wantOK)
 			}
 			time.Sleep(21 * time.Second)

@@ -32,14 +32,14 @@ func (c slowConn) Write(p []byte) (int, error) {
 // withSlowWriter runs a test with a client whose writes take a millisecond.
 func withSlowWriter(t *testing.T, test func(t *testing.T, client, member *Node, process *slowWriter)) {
 	synctest.Test(t, func(t *testing.T) {
-		w, process := startTCPWorld(t), new(slowWriter)
+		cl, process := newCluster(t, options{members: 3, tcp: true}).startAll(), new(slowWriter)
 		process.delay.Store(int64(time.Millisecond))
-		client := w.start("client", func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-			conn, err := w.dial(ctx, to)
+		client := cl.start("client", withDial(func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			conn, err := cl.dial(ctx, to)
 			return slowConn{conn, process}, err
-		})
+		}))
 		wantError(t, client.WaitReady(t.Context()), nil)
-		test(t, client, w.members[0], process)
+		test(t, client, cl.members()[0], process)
 	})
 }
 

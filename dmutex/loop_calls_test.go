@@ -22,8 +22,8 @@ import (
 func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startAll()
-		defer w.close()
+		cl := newCluster(t, options{members: 7}).startAll()
+		defer cl.close()
 		const names = 5
 		away := 5 * time.Minute
 		if !fullSize {
@@ -34,18 +34,18 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 		for i := range names {
 			resources[i] = testutil.NewResource(t)
 			stops = append(stops, visitors(t, resources[i], fmt.Sprint(i), 250*time.Millisecond, 30*time.Second,
-				w.node(1), w.node(i%3+2), w.node(5), w.node(6), w.node(7)))
+				cl.node(1), cl.node(i%3+2), cl.node(5), cl.node(6), cl.node(7)))
 		}
 		time.Sleep(5 * time.Second)
-		paused := w.peers[4:]
+		paused := cl.peers[4:]
 		began := time.Now()
 		var resumed []<-chan struct{}
 		hanging := make(chan lockResult, len(paused))
 		for _, p := range paused {
-			resumed = append(resumed, pause(w.hosts.Node(p.Name), away))
+			resumed = append(resumed, pause(cl.hosts.Node(p.Name), away))
 			ctx, cancel := context.WithTimeout(context.Background(), 2*away)
 			defer cancel()
-			go func() { hanging <- <-lockLater(ctx, w.hosts.Node(p.Name).Mutex("other")) }()
+			go func() { hanging <- <-lockLater(ctx, cl.hosts.Node(p.Name).Mutex("other")) }()
 		}
 		var before [names]int
 		for i, r := range resources {
@@ -82,10 +82,10 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 			if gap := r.Gap(); gap > time.Minute {
 				t.Errorf("lock %d was stuck for %v", i, gap)
 			}
-			mustUnlock(t, mustLock(t, w.node(1).Mutex(fmt.Sprint(i))))
+			mustUnlock(t, mustLock(t, cl.node(1).Mutex(fmt.Sprint(i))))
 		}
 		time.Sleep(10 * time.Second)
-		w.expectNoState()
+		cl.expectNoState()
 	})
 }
 
@@ -94,10 +94,10 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 	const callers = 1000
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startAll()
-		defer w.close()
-		for _, p := range w.peers[3:] {
-			w.net.SetOffline(p.Name, true)
+		cl := newCluster(t, options{members: 7}).startAll()
+		defer cl.close()
+		for _, p := range cl.peers[3:] {
+			cl.net.SetOffline(p.Name, true)
 		}
 		time.Sleep(testTTL)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -106,7 +106,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 		var at time.Time
 		var mu sync.Mutex
 		for i := range callers {
-			m := w.node(i%3 + 1).Mutex(fmt.Sprint(i % 10))
+			m := cl.node(i%3 + 1).Mutex(fmt.Sprint(i % 10))
 			if i%20 >= 10 {
 				served.Go(func() { mustUnlock(t, mustLockWithin(t, m, 10*time.Minute)) })
 				continue
@@ -122,9 +122,9 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 			})
 		}
 		span := func() (messages uint64, goroutines int) {
-			before := w.sent()
+			before := cl.sent()
 			time.Sleep(20 * time.Second)
-			return w.sent() - before, runtime.NumGoroutine()
+			return cl.sent() - before, runtime.NumGoroutine()
 		}
 		time.Sleep(10 * time.Second)
 		early, before := span()
@@ -147,8 +147,8 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 			t.Errorf("%d goroutines before half of the callers were canceled and %d afterwards, want one fewer for each", before, left)
 		}
 		healed := time.Now()
-		for _, p := range w.peers[3:] {
-			w.net.SetOffline(p.Name, false)
+		for _, p := range cl.peers[3:] {
+			cl.net.SetOffline(p.Name, false)
 		}
 		served.Wait()
 		took := time.Since(healed)
@@ -157,7 +157,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 			t.Errorf("served %v after healing, want within a minute", took)
 		}
 		time.Sleep(time.Second)
-		w.expectNoState()
+		cl.expectNoState()
 	})
 }
 
@@ -166,11 +166,11 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 // https://github.com/docker/libkv/issues/186
 func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		a, b := w.client("a"), w.client("b")
+		cl := newCluster(t, options{members: 3}).startAll()
+		defer cl.close()
+		a, b := cl.client("a"), cl.client("b")
 		lost := make(map[string]node.Message) // the first Grant of each member for each request of client a
-		w.tap.Set(func(m *node.Message) bool {
+		cl.tap.Set(func(m *node.Message) bool {
 			key := fmt.Sprint(m.From, m.ID)
 			if m.To != "a" || m.Type != node.MsgGrant || lost[key].Type == m.Type {
 				return false
@@ -179,7 +179,7 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 			return true
 		}, nil)
 		again := 0
-		w.tap.Observe(func(m *node.Message) {
+		cl.tap.Observe(func(m *node.Message) {
 			if first := lost[fmt.Sprint(m.From, m.ID)]; m.To == "a" && m.Type == node.MsgGrant && m.Number == first.Number {
 				again++
 			}
@@ -198,14 +198,14 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 			cancel()
 		}
 		stop()
-		w.tap.Set(nil, nil)
-		w.tap.Observe(nil)
+		cl.tap.Set(nil, nil)
+		cl.tap.Observe(nil)
 		t.Logf("%d Grants lost, %d sent again, a in %d times of 200 calls, b %d times", len(lost), again, visits, r.Visits()["b"])
 		if len(lost) < 200 || again < 50 || visits < 50 || r.Visits()["b"] < 50 {
 			t.Error("want at least 200 lost, 50 of them sent again, and both in 50 times")
 		}
 		time.Sleep(time.Second)
-		w.expectNoState()
+		cl.expectNoState()
 	})
 }
 
@@ -218,15 +218,15 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 	for _, members := range testsize.First(1, []int{3, 7}) {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, members)
-				w.net.SetAll(testbed.Link{Jitter: most})
-				w.net.SetDisorder(testbed.Disorder{Duplicate: 1, Reorder: true})
+				cl := newCluster(t, options{members: members})
+				cl.net.SetAll(testbed.Link{Jitter: most})
+				cl.net.SetDisorder(testbed.Disorder{Duplicate: 1, Reorder: true})
 				// With this TTL, a round trip of 2 seconds does not count as late.
-				w.startEach(func(c *Config) { c.LeaseTTL = 50 * time.Second })
-				defer w.close()
+				cl.startEach(func(c *Config) { c.LeaseTTL = 50 * time.Second })
+				defer cl.close()
 				released := make(map[string]bool)
 				overtaken := 0
-				w.tap.Observe(func(m *node.Message) {
+				cl.tap.Observe(func(m *node.Message) {
 					key := fmt.Sprint(m.From, m.To, m.ID)
 					switch m.Type {
 					case node.MsgRelease:
@@ -240,10 +240,10 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 				slowest := make([]time.Duration, 10)
 				var wg sync.WaitGroup
 				for lock := range slowest { // Ten locks run concurrently, to save virtual time.
-					wg.Go(func() { slowest[lock] = w.passOn(t, fmt.Sprint(lock), max(1, handoffs/len(slowest))) })
+					wg.Go(func() { slowest[lock] = cl.passOn(t, fmt.Sprint(lock), max(1, handoffs/len(slowest))) })
 				}
 				wg.Wait()
-				w.tap.Observe(nil)
+				cl.tap.Observe(nil)
 				worst := time.Duration(0)
 				for _, s := range slowest {
 					worst = max(worst, s)
@@ -256,14 +256,14 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 					t.Error("no Request arrived after its own Release, want some")
 				}
 				time.Sleep(5 * most)
-				w.expectNoState()
+				cl.expectNoState()
 			})
 		})
 	}
 }
 
 // giveUp requests a held lock, and cancels the request while its messages are in flight.
-func (w *world) giveUp(t *testing.T, n *Node, lock string) {
+func (cl *cluster) giveUp(t *testing.T, n *Node, lock string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := n.Mutex(lock).Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {
@@ -273,11 +273,11 @@ func (w *world) giveUp(t *testing.T, n *Node, lock string) {
 
 // passOn hands a lock from member to member. Each member requests the lock before the previous one
 // releases it, while a third member requests it and cancels. It returns the slowest handoff.
-func (w *world) passOn(t *testing.T, lock string, times int) (slowest time.Duration) {
-	held := mustLock(t, w.node(1).Mutex(lock))
+func (cl *cluster) passOn(t *testing.T, lock string, times int) (slowest time.Duration) {
+	held := mustLock(t, cl.node(1).Mutex(lock))
 	for i := range times {
-		next := lockLater(t.Context(), w.node((i+1)%len(w.peers)+1).Mutex(lock))
-		w.giveUp(t, w.node((i+2)%len(w.peers)+1), lock)
+		next := lockLater(t.Context(), cl.node((i+1)%len(cl.peers)+1).Mutex(lock))
+		cl.giveUp(t, cl.node((i+2)%len(cl.peers)+1), lock)
 		// This is often shorter than the delay of a message.
 		time.Sleep(time.Duration(1+i%2*19) * 100 * time.Millisecond)
 		expectWaiting(t, next, "it is held")

@@ -19,12 +19,12 @@ import (
 func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reads atomic.Int64
-		w := newWorld(t, 3).startEach(func(c *Config) {
+		cl := newCluster(t, options{members: 3}).startEach(func(c *Config) {
 			now := c.inputs().Now
 			c.inputs().Now = func() time.Duration { reads.Add(1); return now() }
 		})
-		defer w.close()
-		m := w.node(1).Mutex("L")
+		defer cl.close()
+		m := cl.node(1).Mutex("L")
 		for range 8 {
 			lockUnlock(t, m)
 		}
@@ -37,7 +37,7 @@ func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 		if got, took := reads.Load(), time.Since(began); got != 300 || took != 0 {
 			t.Errorf("100 locks took %d readings and %v, want 300 and no time", got, took)
 		}
-		if info, err := w.node(2).Mutex("L").Inspect(t.Context()); err != nil || len(info.Holders) != 0 || info.Waiting != 0 {
+		if info, err := cl.node(2).Mutex("L").Inspect(t.Context()); err != nil || len(info.Holders) != 0 || info.Waiting != 0 {
 			t.Errorf("others see %+v, %v; want it free", info, err)
 		}
 	})
@@ -45,7 +45,7 @@ func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 
 // A caller of a cached lock never blocks. Its node must still receive the requests of other nodes.
 func TestBusyCallerDoesNotStarveOtherNodes(t *testing.T) {
-	nodes := startTCP(t, 3)
+	nodes := startTCP(t, socketOptions{members: 3})
 	defer closeAll(t, nodes)
 	kept, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -73,13 +73,13 @@ func TestBusyCallerDoesNotStarveOtherNodes(t *testing.T) {
 func TestBusyCallerYields(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1).startAll()
-		defer w.close()
+		cl := newCluster(t, options{members: 1}).startAll()
+		defer cl.close()
 		synctest.Wait()
 		other := make(chan struct{})
 		go close(other)
 		for range 100 {
-			lockUnlock(t, w.node(1).Mutex("L"))
+			lockUnlock(t, cl.node(1).Mutex("L"))
 		}
 		if !async.IsClosed(other) {
 			t.Error("no other goroutine ran during 100 locks")
@@ -91,7 +91,7 @@ func TestPanicInAStepEndsTheProgram(t *testing.T) {
 	testsize.LeaveToCI(t)
 	if os.Getenv("TEST_PANIC") != "" {
 		defer func() { _ = recover(); os.Exit(3) }()
-		startTCP(t, 1)[0].step(func(*loop) { panic("in a step") })
+		startTCP(t, socketOptions{members: 1})[0].step(func(*loop) { panic("in a step") })
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), "TEST_PANIC=1")
@@ -104,9 +104,9 @@ func TestPanicInAStepEndsTheProgram(t *testing.T) {
 func TestInputsDoNotWaitForACrowdOfCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const crowd = 50
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		n := w.node(1)
+		cl := newCluster(t, options{members: 3}).startAll()
+		defer cl.close()
+		n := cl.node(1)
 		lease, err := n.Mutex("x").Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -32,58 +32,58 @@ func withCode(all []status.Problem, code string) []status.Problem {
 
 // The issuer fails for one member. Every status warns before that member's certificate expires.
 func TestFailingRenewalIsInTheStatus(t *testing.T) {
-	inFleet(t, "renewal", func(t *testing.T, f *fleet) {
+	withPrograms(t, "renewal", func(t *testing.T, progs *tlsPrograms) {
 		var failsFor atomic.Value
-		f.runMembers(func(name string) Credentials {
-			return Certificates(f.asking(func() (*tls.Certificate, error) {
+		progs.runMembers(func(name string) Credentials {
+			return Certificates(progs.asking(func() (*tls.Certificate, error) {
 				if failsFor.Load() == name {
 					return nil, errors.New("the issuer is down")
 				}
-				return issueFor(f.ca, name+".members.test", testca.ValidFor(10*time.Minute)), nil
+				return issueFor(progs.ca, name+".members.test", testca.ValidFor(10*time.Minute)), nil
 			}), byDNSName)
 		})
 		want := func(count int) {
 			t.Helper()
-			for _, n := range f.members {
+			for _, n := range progs.members() {
 				c, _ := n.Inspect(t.Context())
 				if len(withCode(c.Warnings, problem.RenewalFailed)) != count || strings.Count(c.Summary, "no valid certificate") != count {
 					t.Errorf("%s is %s: %s; want %d warnings about the renewal", c.Name, c.Health, c.Summary, count)
 				}
 			}
-			if got := snapshot(f.members[0]).Warnings; len(withCode(got, problem.RenewalFailed)) != count {
+			if got := snapshot(progs.members()[0]).Warnings; len(withCode(got, problem.RenewalFailed)) != count {
 				t.Errorf("the metrics have %q, want %d", got, count)
 			}
 		}
-		failsFor.Store(f.members[0].Name())
+		failsFor.Store(progs.members()[0].Name())
 		time.Sleep(9 * time.Minute)
 		want(1)
 		failsFor.Store("")
 		time.Sleep(time.Minute)
 		want(0)
-		f.takeWarnings()
+		progs.takeWarnings()
 	})
 }
 
 // No node of this cluster has a logger.
 func TestStatusHasTheProblemsOfOtherMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startEach(func(c *Config) { c.Logger = nil })
-		defer w.close()
+		cl := newCluster(t, options{members: 3}).startEach(func(c *Config) { c.Logger = nil })
+		defer cl.close()
 		want := func(code, text string) {
 			t.Helper()
 			time.Sleep(3 * testTTL)
-			c, _ := w.node(1).Inspect(t.Context())
+			c, _ := cl.node(1).Inspect(t.Context())
 			if got := withCode(c.Warnings, code); (len(got) > 0) != (text != "") || !strings.Contains(c.Summary, text) {
 				t.Errorf("got %q and %q, want %q", c.Summary, got, text)
 			}
 		}
-		w.net.SetCut("n02", "n03", true)
+		cl.net.SetCut("n02", "n03", true)
 		want(problem.MemberDown, "n02 reports that n03 does not answer")
-		w.net.SetCut("n02", "n03", false)
+		cl.net.SetCut("n02", "n03", false)
 		want(problem.MemberDown, "")
-		w.node(2).net.Deliver(node.Message{Type: node.MsgRequest, From: "x", To: "n02", FromIncarnation: node.Incarnation{Start: 1}, Timestamp: math.MaxInt64})
+		cl.node(2).net.Deliver(node.Message{Type: node.MsgRequest, From: "x", To: "n02", FromIncarnation: node.Incarnation{Start: 1}, Timestamp: math.MaxInt64})
 		want(problem.InvalidMessages, "n02 drops invalid messages")
-		w.start("x", func(c *Config) { c.Role, c.MaxClockDrift = RoleClient, 0.05 })
+		cl.start("x", func(c *Config) { c.Role, c.MaxClockDrift = RoleClient, 0.05 })
 		want(problem.ClientMismatch, "x runs with other settings")
 	})
 }
@@ -127,22 +127,22 @@ func TestProblemsWithSavedAddresses(t *testing.T) {
 }
 
 func TestIncidentsHaveCodes(t *testing.T) {
-	for code, provoke := range map[string]func(*site){
-		problem.JobTime: func(s *site) {
+	for code, provoke := range map[string]func(*cluster){
+		problem.JobTime: func(cl *cluster) {
 			for _, period := range []string{"daily UTC", "daily Asia/Tokyo"} {
-				_, _ = s.at("a").Mutex("j").DoOnce(s.t.Context(), Schedule{Period: period}, func(context.Context, *Lease) error { return nil })
+				_, _ = cl.at("a").Mutex("j").DoOnce(cl.t.Context(), Schedule{Period: period}, func(context.Context, *Lease) error { return nil })
 			}
 		},
-		problem.HoldersOmitted: func(s *site) {
+		problem.HoldersOmitted: func(cl *cluster) {
 			for i := range 2000 {
-				lease := mustLock(s.t, s.at("a").Mutex(fmt.Sprint(i)))
+				lease := mustLock(cl.t, cl.at("a").Mutex(fmt.Sprint(i)))
 				time.AfterFunc(testTTL, func() { _ = lease.Unlock() })
 			}
 		},
 	} {
-		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-			provoke(s)
-			if time.Sleep(2 * time.Minute); !strings.Contains(s.log.String(), "reason="+code) {
+		runCluster(t, options{steps: "found a a, wait"}, func(t *testing.T, cl *cluster) {
+			provoke(cl)
+			if time.Sleep(2 * time.Minute); !strings.Contains(cl.log.String(), "reason="+code) {
 				t.Errorf("the log lacks the code %s", code)
 			}
 		})
@@ -151,12 +151,12 @@ func TestIncidentsHaveCodes(t *testing.T) {
 
 // A firewall that drops packets looks like a dead host, and an embedded node may serve no API.
 func TestErrorsOfAFirstStartNameTheCure(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		wantError(t, s.at("a").Ready(), ErrNotReady, "Node.Init")
-		s.do("cut a, wait")
-		wantError(t, s.at("a").Ready(), ErrNotReady, "no answer on TCP port ")
+	runCluster(t, options{steps: "run abc abc, wait"}, func(t *testing.T, cl *cluster) {
+		wantError(t, cl.at("a").Ready(), ErrNotReady, "Node.Init")
+		cl.do("cut a, wait")
+		wantError(t, cl.at("a").Ready(), ErrNotReady, "no answer on TCP port ")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		wantError(t, s.at("a").Init(ctx), ErrNoQuorum, "does not answer on TCP port ", "firewalls")
+		wantError(t, cl.at("a").Init(ctx), ErrNoQuorum, "does not answer on TCP port ", "firewalls")
 	})
 }

@@ -67,16 +67,16 @@ func queue(t *testing.T, m *Mutex) <-chan lockResult {
 }
 
 func TestReadersAndWritersTakeTurns(t *testing.T) {
-	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
 		var readers Leases
 		for _, name := range letters("aax") {
-			readers = append(readers, mustLock(t, s.at(name).Mutex("l", WithShared())))
+			readers = append(readers, mustLock(t, cl.at(name).Mutex("l", WithShared())))
 		}
 		time.Sleep(quiet)
-		wantError(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
-		writer := queue(t, s.at("b").Mutex("l"))
-		late := queue(t, s.at("a").Mutex("l", WithShared()))
-		wantError(t, errorOf(s.at("y").Mutex("l", WithShared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
+		wantError(t, errorOf(cl.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
+		writer := queue(t, cl.at("b").Mutex("l"))
+		late := queue(t, cl.at("a").Mutex("l", WithShared()))
+		wantError(t, errorOf(cl.at("y").Mutex("l", WithShared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
 		for _, reader := range readers {
 			expectWaiting(t, writer, "a reader holds the lock")
 			mustUnlock(t, reader)
@@ -92,16 +92,16 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 }
 
 func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
-	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		mustLock(t, s.at("x").Mutex("l", WithShared(), WithLabel("report")))
-		_, err := s.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		mustLock(t, cl.at("x").Mutex("l", WithShared(), WithLabel("report")))
+		_, err := cl.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
 		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
 	})
 }
 
 func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
-	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		ctx, a := t.Context(), s.at("a")
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		ctx, a := t.Context(), cl.at("a")
 		keep := func(old Value) Value { t.Error("the update ran"); return old }
 		reader := mustLock(t, a.Mutex("r", WithShared()))
 		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithLimit(1))), mustLock(t, a.Mutex("many", WithLimit(MaxLimit)))} {
@@ -114,7 +114,7 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		mustUnlock(t, reader)
 
 		// These calls must fail without waiting for the lock.
-		mustLock(t, s.at("b").Mutex("r"))
+		mustLock(t, cl.at("b").Mutex("r"))
 		opts := []Option{WithShared(), WithMaxWait(time.Second)}
 		wantError(t, a.Mutex("r", opts...).Update(ctx, keep), ErrInvalid, "Mutex.Peek")
 		wantError(t, errorOf(a.Mutex("r", opts...).DoOnce(ctx, Schedule{Period: "hourly"}, nil)), ErrInvalid, "job")
@@ -122,8 +122,8 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 }
 
 func TestInvalidKindsAreRefused(t *testing.T) {
-	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-		ctx, a := t.Context(), s.at("a")
+	runCluster(t, options{steps: "found a a, wait"}, func(t *testing.T, cl *cluster) {
+		ctx, a := t.Context(), cl.at("a")
 		for _, limit := range []int{-1, 0, MaxLimit + 1} {
 			wantError(t, errorOf(a.Mutex("l", WithLimit(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
 		}
@@ -136,8 +136,8 @@ func TestInvalidKindsAreRefused(t *testing.T) {
 }
 
 func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
-	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
-		a := s.at("a")
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		a := cl.at("a")
 		mutex, reader := a.Mutex("l"), a.Mutex("l", WithShared())
 		one, two := a.Mutex("l", WithLimit(1)), a.Mutex("l", WithLimit(2))
 		for name, c := range map[string]struct {

@@ -28,24 +28,24 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for want, prepare := range map[string]func(s *site){
-		"is damaged":              func(s *site) { _ = s.disk("a").Write(statedir.StateFile, 0, []byte("{}"), true) },
-		`belongs to the node "b"`: func(s *site) { s.disks["a"] = s.memory("b").Copy() },
-		"another node is running": func(s *site) { _, _ = s.disk("a").Lock() },
-		"that path is a file":     func(s *site) { s.disks["a"] = statedir.NewOS(filepath.Join(file, "a")) },
-		"free some space":         func(s *site) { s.do("wipe a, fill a") },
-		"no space left":           func(s *site) { s.disks["a"] = s.memory("a").Copy(); s.do("fill a") },
-		"the first write": func(s *site) {
-			s.disks["a"] = withFault(new(testbed.MemoryDisk), fails("write", errors.New("the first write")))
+	for want, prepare := range map[string]func(cl *cluster){
+		"is damaged":              func(cl *cluster) { _ = cl.disk("a").Write(statedir.StateFile, 0, []byte("{}"), true) },
+		`belongs to the node "b"`: func(cl *cluster) { cl.disks["a"] = cl.memory("b").Copy() },
+		"another node is running": func(cl *cluster) { _, _ = cl.disk("a").Lock() },
+		"that path is a file":     func(cl *cluster) { cl.disks["a"] = statedir.NewOS(filepath.Join(file, "a")) },
+		"free some space":         func(cl *cluster) { cl.do("wipe a, fill a") },
+		"no space left":           func(cl *cluster) { cl.disks["a"] = cl.memory("a").Copy(); cl.do("fill a") },
+		"the first write": func(cl *cluster) {
+			cl.disks["a"] = withFault(new(testbed.MemoryDisk), fails("write", errors.New("the first write")))
 		},
-		"give this user access": func(s *site) { s.disks["a"] = withFault(s.disk("a"), fails("write", fs.ErrPermission)) },
+		"give this user access": func(cl *cluster) { cl.disks["a"] = withFault(cl.disk("a"), fails("write", fs.ErrPermission)) },
 	} {
-		atSite(t, "found ab ab, wait, kill a", func(t *testing.T, s *site) {
-			prepare(s)
-			_, err := s.tryStart("a", s.settings("run", "a", "ab"))
+		runCluster(t, options{steps: "found ab ab, wait, kill a"}, func(t *testing.T, cl *cluster) {
+			prepare(cl)
+			_, err := cl.tryStart("a", cl.settings("run", "a", "ab"))
 			wantStateDirError(t, err, want)
-			s.disks["a"] = nil
-			s.do("run a ab") // The failed start has released the node's name on the network.
+			cl.disks["a"] = nil
+			cl.do("run a ab") // The failed start has released the node's name on the network.
 		})
 	}
 }
@@ -69,36 +69,36 @@ func TestCheckReportsADamagedLog(t *testing.T) {
 }
 
 func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
-	atSite(t, "found abc abc, wait, run a abc, fill a", func(t *testing.T, s *site) {
-		s.wantWarning("a", "free some space") // No write has failed yet.
-		s.do("kill ac, run a abc, wait")
-		s.wantWarning("a", "free some space")
-		s.wantLogged("a", 2, "warning", "the state directory is not writable") // Each process warns once.
-		mustUnlock(t, mustLock(t, s.at("b").Mutex("l")))                       // The lock needs the grant of a.
-		if info, _ := s.at("a").Inspect(t.Context()); info.Health != status.HealthWarning || len(withCode(snapshot(s.at("a")).Warnings, problem.DiskFailing)) != 1 {
+	runCluster(t, options{steps: "found abc abc, wait, run a abc, fill a"}, func(t *testing.T, cl *cluster) {
+		cl.wantWarning("a", "free some space") // No write has failed yet.
+		cl.do("kill ac, run a abc, wait")
+		cl.wantWarning("a", "free some space")
+		cl.wantLogged("a", 2, "warning", "the state directory is not writable") // Each process warns once.
+		mustUnlock(t, mustLock(t, cl.at("b").Mutex("l")))                       // The lock needs the grant of a.
+		if info, _ := cl.at("a").Inspect(t.Context()); info.Health != status.HealthWarning || len(withCode(snapshot(cl.at("a")).Warnings, problem.DiskFailing)) != 1 {
 			t.Errorf("got %s: %s, want a warning, also in the metrics", info.Health, info.Summary)
 		}
-		s.do("free a")
-		s.wantWarning("a", "")
-		s.tokenAbove(0, "b", time.Second)
+		cl.do("free a")
+		cl.wantWarning("a", "")
+		cl.tokenAbove(0, "b", time.Second)
 	})
 }
 
 func TestMemberOnAFullDiskCatchesUpWithAChange(t *testing.T) {
-	atSite(t, "found abc abc, wait, fill c, run d abcd, set abc abcd, wait, wait", func(t *testing.T, s *site) {
-		s.wantLogged("a", 1, "warning", "c is stuck at an older configuration")
-		s.wantLogged("a", 0, "warning", "does not answer")
-		s.tokenAbove(0, "a", time.Second)
-		s.do("free c, wait")
-		s.wantVoters("abcd", "abcd")
-		s.wantWarning("a", "")
+	runCluster(t, options{steps: "found abc abc, wait, fill c, run d abcd, set abc abcd, wait, wait"}, func(t *testing.T, cl *cluster) {
+		cl.wantLogged("a", 1, "warning", "c is stuck at an older configuration")
+		cl.wantLogged("a", 0, "warning", "does not answer")
+		cl.tokenAbove(0, "a", time.Second)
+		cl.do("free c, wait")
+		cl.wantVoters("abcd", "abcd")
+		cl.wantWarning("a", "")
 	})
 }
 
 func TestSlowDiskDelaysNoLockButDelaysClose(t *testing.T) {
-	atSite(t, "found abc abc, wait, stop a", func(t *testing.T, s *site) {
+	runCluster(t, options{steps: "found abc abc, wait, stop a"}, func(t *testing.T, cl *cluster) {
 		var slow, writing atomic.Bool
-		s.disks["a"] = withFault(s.disk("a"), func(op, _ string) error {
+		cl.disks["a"] = withFault(cl.disk("a"), func(op, _ string) error {
 			if op == "write" && slow.CompareAndSwap(true, false) {
 				writing.Store(true)
 				defer writing.Store(false)
@@ -106,45 +106,45 @@ func TestSlowDiskDelaysNoLockButDelaysClose(t *testing.T) {
 			}
 			return nil
 		})
-		s.do("run a abc, wait, kill c")
-		stop := takeTurns(t, time.Second, s.at("a"), s.at("b"))
+		cl.do("run a abc, wait, kill c")
+		stop := takeTurns(t, time.Second, cl.at("a"), cl.at("b"))
 		slow.Store(true)
-		if err := s.at("a").SetPeers(append(peersOf("ab"), Peer{"c", "moved:1"})); err != nil {
+		if err := cl.at("a").SetPeers(append(peersOf("ab"), Peer{"c", "moved:1"})); err != nil {
 			t.Fatal(err)
 		}
-		s.do("wait")
+		cl.do("wait")
 		stop()
-		s.wantWarning("a", "does not finish")
-		if s.stop("a"); writing.Load() {
+		cl.wantWarning("a", "does not finish")
+		if cl.stop("a"); writing.Load() {
 			t.Error("Close has returned while the state file can still change")
 		}
 	})
 }
 
 func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
-	atSite(t, "found abc abc, wait, stop b", func(t *testing.T, s *site) {
-		token := s.tokenAbove(0, "a", time.Second)
-		s.disks["b"] = s.memory("b").Copy()
-		s.do("run b abc")
-		s.wantLogged("b", 1, "warning", "the state directory is a copy")
-		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Configuration == 0 || got.Start == status.CleanStart {
+	runCluster(t, options{steps: "found abc abc, wait, stop b"}, func(t *testing.T, cl *cluster) {
+		token := cl.tokenAbove(0, "a", time.Second)
+		cl.disks["b"] = cl.memory("b").Copy()
+		cl.do("run b abc")
+		cl.wantLogged("b", 1, "warning", "the state directory is a copy")
+		if got := cl.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Configuration == 0 || got.Start == status.CleanStart {
 			t.Errorf("got %+v, want a learner that knows the cluster and has not resumed", got)
 		}
-		s.do("wait, wait, run b abc, kill c")
+		cl.do("wait, wait, run b abc, kill c")
 		if statedir.ClockID() == "" { // This system has no clean restarts.
-			s.do("wait")
+			cl.do("wait")
 		}
-		s.wantLogged("b", 1, "warning", "the state directory is a copy")
-		s.tokenAbove(token, "b", time.Second)
+		cl.wantLogged("b", 1, "warning", "the state directory is a copy")
+		cl.tokenAbove(token, "b", time.Second)
 	})
 }
 
 // The longer startup wait outlasts a restart within it, and is forgotten after it.
 func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
-	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+	runCluster(t, options{steps: "found a a, wait"}, func(t *testing.T, cl *cluster) {
 		for i, ttl := range []time.Duration{testTTL, testTTL, time.Second} {
-			s.hosts.Kill("a")
-			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.LeaseTTL = time.Second })
+			cl.hosts.Kill("a")
+			n := cl.start("a", func(c *Config) { cl.settings("run", "a", "a")(c); c.LeaseTTL = time.Second })
 			if got, want := time.Duration(statusOf(n).StartupWaitLeft), ttl*11/10; got != want {
 				t.Errorf("start %d waits for %v, want %v", i+1, got, want)
 			}

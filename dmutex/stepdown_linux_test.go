@@ -12,30 +12,30 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-const handoffSite = "found abc abc, client x abc, client y abc, wait"
+const restartSteps = "found abc abc, client x abc, client y abc, wait"
 
 // handOff asks the holder of l to step down, on the node c.
-func (s *site) handOff(leaseID, successor string) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), 2*testTTL)
+func (cl *cluster) handOff(leaseID, successor string) error {
+	ctx, cancel := context.WithTimeout(cl.t.Context(), 2*testTTL)
 	defer cancel()
-	return s.at("c").Mutex("l").RequestStepDown(ctx, UnlockRequest{LeaseID: leaseID, By: "ann", Successor: successor})
+	return cl.at("c").Mutex("l").RequestStepDown(ctx, UnlockRequest{LeaseID: leaseID, By: "ann", Successor: successor})
 }
 
 func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 	for _, holder := range letters("acx") {
-		atSite(t, handoffSite, func(t *testing.T, s *site) {
-			lease := mustLock(t, s.at(holder).Mutex("l"))
-			next := waitInBackground(t, s.at("b").Mutex("l"))
-			wantError(t, s.handOff("", ""), nil)
+		runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
+			lease := mustLock(t, cl.at(holder).Mutex("l"))
+			next := waitInBackground(t, cl.at("b").Mutex("l"))
+			wantError(t, cl.handOff("", ""), nil)
 			time.Sleep(3 * testTTL)
 			if !async.IsClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
 				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
 			}
 			mustUnlock(t, lease)
 			successor := testutil.Receive(t, next)
-			wantError(t, s.handOff(lease.ID(), ""), ErrNotHeld)
-			s.lockFor("a", proxy.Request{Host: "web"})
-			wantError(t, s.handOff(lease.ID(), "web"), ErrNotHeld)
+			wantError(t, cl.handOff(lease.ID(), ""), ErrNotHeld)
+			cl.lockFor("a", proxy.Request{Host: "web"})
+			wantError(t, cl.handOff(lease.ID(), "web"), ErrNotHeld)
 			if async.IsClosed(successor.StepDownRequested()) {
 				t.Errorf("%s: a late request has reached the next lease", holder)
 			}
@@ -50,17 +50,17 @@ func TestChosenSuccessorIsNext(t *testing.T) {
 			if down != "" && nodes != "xay" && nodes != "xax" {
 				continue
 			}
-			atSite(t, handoffSite, func(t *testing.T, s *site) {
+			runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
 				var leases []<-chan proxy.Lease
 				for i, name := range letters(nodes) {
-					leases = append(leases, s.lockFor(name, proxy.Request{Host: fmt.Sprint("web", i), LongHold: true}))
+					leases = append(leases, cl.lockFor(name, proxy.Request{Host: fmt.Sprint("web", i), LongHold: true}))
 				}
 				holder := <-leases[0]
 				if down != "" {
-					s.do(down)
+					cl.do(down)
 				}
 				successor := fmt.Sprint("web", len(nodes)-1)
-				wantError(t, s.handOff(holder.ID(), successor), nil)
+				wantError(t, cl.handOff(holder.ID(), successor), nil)
 				if got := holder.StepDown(); got != (wire.StepDown{By: "ann", Successor: successor}) {
 					t.Errorf("%s: the holder has the request %+v", nodes, got)
 				}
@@ -75,29 +75,29 @@ func TestChosenSuccessorIsNext(t *testing.T) {
 }
 
 func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
-	atSite(t, handoffSite, func(t *testing.T, s *site) {
-		lease := mustLock(t, s.at("a").Mutex("l"))
-		wantError(t, s.handOff("", "web"), ErrNoSuccessor, "start one on web first")
-		s.lockFor("b", proxy.Request{Host: "reader", Shared: true})
-		s.lockFor("y", proxy.Request{Host: "db"})
-		wantError(t, s.handOff("", "reader"), ErrNoSuccessor, "choose one of db")
-		wantError(t, s.handOff("", "a\n"), ErrInvalid)
-		s.do("cut y")
-		wantError(t, s.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
+	runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
+		lease := mustLock(t, cl.at("a").Mutex("l"))
+		wantError(t, cl.handOff("", "web"), ErrNoSuccessor, "start one on web first")
+		cl.lockFor("b", proxy.Request{Host: "reader", Shared: true})
+		cl.lockFor("y", proxy.Request{Host: "db"})
+		wantError(t, cl.handOff("", "reader"), ErrNoSuccessor, "choose one of db")
+		wantError(t, cl.handOff("", "a\n"), ErrInvalid)
+		cl.do("cut y")
+		wantError(t, cl.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
 		if async.IsClosed(lease.StepDownRequested()) {
 			t.Error("the holder was asked to step down")
 		}
 		mustUnlock(t, lease)
 		time.Sleep(2 * testTTL)
-		wantError(t, s.handOff("", "db"), ErrInvalid, "shared lock")
+		wantError(t, cl.handOff("", "db"), ErrInvalid, "shared lock")
 	})
 }
 
 func TestStepDownSurvivesARestart(t *testing.T) {
-	atSite(t, handoffSite, func(t *testing.T, s *site) {
-		<-s.lockFor("a", proxy.Request{Ticket: "t"})
-		wantError(t, s.handOff("", ""), nil)
-		lease, err := proxy.Of(s.run("a")).Claim(t.Context(), "l", "t")
+	runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
+		<-cl.lockFor("a", proxy.Request{Ticket: "t"})
+		wantError(t, cl.handOff("", ""), nil)
+		lease, err := proxy.Of(cl.run("a")).Claim(t.Context(), "l", "t")
 		if err != nil || lease.StepDown().By != "ann" {
 			t.Errorf("the claimed lease has lost the request: %v", err)
 		}
@@ -105,14 +105,14 @@ func TestStepDownSurvivesARestart(t *testing.T) {
 }
 
 func TestLockAllStepsDownWhileItWaits(t *testing.T) {
-	atSite(t, handoffSite, func(t *testing.T, s *site) {
-		later := mustLock(t, s.at("b").Mutex("m"))
+	runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
+		later := mustLock(t, cl.at("b").Mutex("m"))
 		done := make(chan error, 1)
-		go func() { done <- errorOf(LockAll(t.Context(), s.at("a").Mutex("l"), s.at("a").Mutex("m"))) }()
+		go func() { done <- errorOf(LockAll(t.Context(), cl.at("a").Mutex("l"), cl.at("a").Mutex("m"))) }()
 		time.Sleep(quiet)
-		next := waitInBackground(t, s.at("b").Mutex("l"))
+		next := waitInBackground(t, cl.at("b").Mutex("l"))
 		time.Sleep(quiet)
-		wantError(t, s.handOff("", ""), nil)
+		wantError(t, cl.handOff("", ""), nil)
 		mustUnlock(t, testutil.Receive(t, next))
 		mustUnlock(t, later)
 		wantError(t, testutil.Receive(t, done), nil)

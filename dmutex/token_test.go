@@ -26,16 +26,16 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 	for _, members := range []int{3, 7} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, members).startAll()
-				defer w.close()
+				cl := newCluster(t, options{members: members}).startAll()
+				defer cl.close()
 				var commits atomic.Int64
-				w.tap.Observe(func(m *node.Message) {
+				cl.tap.Observe(func(m *node.Message) {
 					if m.Type == node.MsgCommit {
 						commits.Add(1)
 					}
 				})
 				var last uint64
-				for i, n := range []*Node{w.node(1), w.node(2), w.client("c"), w.node(3)} {
+				for i, n := range []*Node{cl.node(1), cl.node(2), cl.client("c"), cl.node(3)} {
 					time.Sleep(testTTL)
 					began := time.Now()
 					lease, err := n.Mutex("x", WithToken()).lock(t.Context(), i%2 == 1)
@@ -59,12 +59,12 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 }
 
 func TestTokenAndValueArriveWithTheGrants(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+	runCluster(t, options{steps: "found abc abc, wait"}, func(t *testing.T, cl *cluster) {
 		var last uint64
 		for _, name := range letters("abca") {
-			time.Sleep(s.ttl)
+			time.Sleep(cl.ttl)
 			began := time.Now()
-			lease := mustLock(t, s.at(name).Mutex("l", WithToken()))
+			lease := mustLock(t, cl.at(name).Mutex("l", WithToken()))
 			token := mustToken(t, lease)
 			err := lease.Update(t.Context(), increment)
 			if took := time.Since(began); err != nil || took != 4*oneWay || token <= last {
@@ -73,32 +73,32 @@ func TestTokenAndValueArriveWithTheGrants(t *testing.T) {
 			last = token
 			mustUnlock(t, lease)
 		}
-		if value, err := s.at("b").Mutex("l").Peek(t.Context()); err != nil || string(value.Data) != "4" {
+		if value, err := cl.at("b").Mutex("l").Peek(t.Context()); err != nil || string(value.Data) != "4" {
 			t.Errorf("got the value %q and %v, want 4", value.Data, err)
 		}
 	})
 }
 
 func TestTokenNeedsStateDirs(t *testing.T) {
-	atSite(t, "fixed abcde abcde, client x abcde, wait", func(t *testing.T, s *site) {
-		s.start("s", func(c *Config) {
-			s.settings("fixed", "s", "s")(c)
+	runCluster(t, options{steps: "fixed abcde abcde, client x abcde, wait"}, func(t *testing.T, cl *cluster) {
+		cl.start("s", func(c *Config) {
+			cl.settings("fixed", "s", "s")(c)
 			c.Role = RoleStandalone
 		})
-		s.do("kill e, wait") // The warning about missing tokens needs a silent member.
+		cl.do("kill e, wait") // The warning about missing tokens needs a silent member.
 		var commits atomic.Int64
-		s.tap.Observe(func(m *node.Message) {
+		cl.tap.Observe(func(m *node.Message) {
 			if m.Type == node.MsgCommit {
 				commits.Add(1)
 			}
 		})
 		for role, name := range map[string]string{"member": "a", "client": "x", "standalone node": "s"} {
-			n := s.at(name)
+			n := cl.at(name)
 			wantNoToken(t, role+", mutex", n.Mutex("l").Lock)
 			wantNoToken(t, role+", mutex WithToken", n.Mutex("l", WithToken()).Lock)
 			wantNoToken(t, role+", slot", n.Mutex("slots", WithLimit(2)).Lock)
 			wantNoToken(t, role+", slot WithToken", n.Mutex("slots", WithLimit(2), WithToken()).Lock)
-			s.wantLogged(name, 0, "warning", "no fencing tokens")
+			cl.wantLogged(name, 0, "warning", "no fencing tokens")
 		}
 		if got := commits.Load(); got != 0 {
 			t.Errorf("the nodes sent %d Commits, want none", got)

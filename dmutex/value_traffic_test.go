@@ -13,14 +13,14 @@ import (
 type trafficCase struct {
 	name    string
 	deleted bool // whether the stored records are deletions
-	fault   func(*site)
-	every   time.Duration        // the time between two calls of write
-	write   func(s *site, i int) // nil if the cluster is idle
+	fault   func(*cluster)
+	every   time.Duration            // the time between two calls of write
+	write   func(cl *cluster, i int) // nil if the cluster is idle
 }
 
 // bytesSent returns what the members have sent. It adds 100 bytes per frame for TLS, TCP and IP.
-func (s *site) bytesSent() (bytes uint64) {
-	for _, n := range s.hosts.Running() {
+func (cl *cluster) bytesSent() (bytes uint64) {
+	for _, n := range cl.hosts.Running() {
 		stats := n.net.transport.Stats()
 		bytes += stats.BytesOut + 100*stats.FramesOut
 	}
@@ -31,29 +31,29 @@ func (s *site) bytesSent() (bytes uint64) {
 // stored values.
 func (c trafficCase) rate(t *testing.T, values int) (rate float64) {
 	const members, span = "abcde", 3 * time.Minute
-	atSiteWithTTL(t, 10*time.Second, "found abcde abcde, wait, stop abcde", func(t *testing.T, s *site) {
+	runCluster(t, options{leaseTTL: 10 * time.Second, steps: "found abcde abcde, wait, stop abcde"}, func(t *testing.T, cl *cluster) {
 		data := "v"
 		if c.deleted {
 			data = ""
 		}
 		for _, name := range letters(members) {
-			preload(t, s.disk(name), name, values, data)
+			preload(t, cl.disk(name), name, values, data)
 		}
-		s.do("run abcde abcde")
+		cl.do("run abcde abcde")
 		if c.fault != nil {
-			c.fault(s)
+			c.fault(cl)
 		}
-		s.do("wait")
-		before, began := s.bytesSent(), time.Now()
+		cl.do("wait")
+		before, began := cl.bytesSent(), time.Now()
 		for i := 0; time.Since(began) < span; i++ {
 			next := time.After(c.every)
 			if c.write != nil {
-				c.write(s, i)
+				c.write(cl, i)
 			}
 			<-next
 		}
-		rate = 2 * float64(s.bytesSent()-before) / float64(len(members)) / time.Since(began).Seconds()
-		if age := time.Since(s.at("b").Status().CaughtUp); age > 30*time.Second {
+		rate = 2 * float64(cl.bytesSent()-before) / float64(len(members)) / time.Since(began).Seconds()
+		if age := time.Since(cl.at("b").Status().CaughtUp); age > 30*time.Second {
 			t.Errorf("with %d values, the latest catch-up of b began %v ago, want one in each period", values, age)
 		}
 	})
@@ -61,33 +61,33 @@ func (c trafficCase) rate(t *testing.T, values int) (rate float64) {
 }
 
 // setDelayOfE gives all links of e a delay.
-func (s *site) setDelayOfE(delay time.Duration) {
+func (cl *cluster) setDelayOfE(delay time.Duration) {
 	for _, name := range letters("abcd") {
-		s.net.Set(name, "e", testbed.Link{Delay: delay})
-		s.net.Set("e", name, testbed.Link{Delay: delay})
+		cl.net.Set(name, "e", testbed.Link{Delay: delay})
+		cl.net.Set("e", name, testbed.Link{Delay: delay})
 	}
 }
 
 func trafficCases() []trafficCase {
-	rewrite := func(s *site, i int) { s.set("a", "5000", fmt.Sprint(i)) }
-	expire := func(s *site, i int) {
+	rewrite := func(cl *cluster, i int) { cl.set("a", "5000", fmt.Sprint(i)) }
+	expire := func(cl *cluster, i int) {
 		expired := func(Value) Value { return Value{Data: []byte("v"), Expires: time.Now().Add(-19 * time.Minute)} }
-		if err := s.update("a", fmt.Sprint(137*i), expired); err != nil {
-			s.t.Fatal(err)
+		if err := cl.update("a", fmt.Sprint(137*i), expired); err != nil {
+			cl.t.Fatal(err)
 		}
 	}
-	missFirst := func(s *site, i int) {
+	missFirst := func(cl *cluster, i int) {
 		if i == 0 {
-			s.net.SetOffline("e", true)
-			rewrite(s, i)
-			s.net.SetOffline("e", false)
+			cl.net.SetOffline("e", true)
+			rewrite(cl, i)
+			cl.net.SetOffline("e", false)
 		}
 	}
-	fillNearest := func(s *site) {
-		s.setDelayOfE(time.Millisecond)
-		s.do("fill e")
+	fillNearest := func(cl *cluster) {
+		cl.setDelayOfE(time.Millisecond)
+		cl.do("fill e")
 		for i := range 20 {
-			s.set("a", fmt.Sprint(499*i), "missed")
+			cl.set("a", fmt.Sprint(499*i), "missed")
 		}
 	}
 	return []trafficCase{
@@ -96,10 +96,10 @@ func trafficCases() []trafficCase {
 		{name: "a write every minute", every: time.Minute, write: rewrite},
 		{name: "values expire", every: 5 * time.Second, write: expire},
 		{name: "one missed write", every: time.Minute, write: missFirst},
-		{name: "a voter is down", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.do("kill e") }},
-		{name: "a voter is slow", every: 3 * time.Second, write: rewrite, fault: func(s *site) { s.setDelayOfE(400 * time.Millisecond) }},
+		{name: "a voter is down", every: 3 * time.Second, write: rewrite, fault: func(cl *cluster) { cl.do("kill e") }},
+		{name: "a voter is slow", every: 3 * time.Second, write: rewrite, fault: func(cl *cluster) { cl.setDelayOfE(400 * time.Millisecond) }},
 		{name: "the nearest voter has a full disk", every: 3 * time.Second, write: rewrite, fault: fillNearest},
-		{name: "a full disk prevents purges", every: time.Minute, deleted: true, fault: func(s *site) { s.do("fill e") }},
+		{name: "a full disk prevents purges", every: time.Minute, deleted: true, fault: func(cl *cluster) { cl.do("fill e") }},
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-func (v *versions) set(states map[string]bool, name string, state bool) {
+func (v *versionRelays) set(states map[string]bool, name string, state bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	states[name] = state
@@ -33,9 +33,9 @@ const (
 // unknownMessage returns a message of a type that does not exist.
 func unknownMessage() []byte { return []byte("\x92\xcc\xc8" + laterFields[2:]) }
 
-// versions is a cluster whose members are upgraded one by one. Each node reaches its peers through
-// relays, which rewrite the messages of upgraded nodes as a later version would send them.
-type versions struct {
+// versionRelays lie between nodes that are upgraded one by one. They rewrite the messages of
+// upgraded nodes as a later version would send them.
+type versionRelays struct {
 	t     testing.TB
 	peers []Peer // the addresses on which the members listen
 
@@ -45,7 +45,7 @@ type versions struct {
 }
 
 // relay starts a relay from one node to another, and returns its address. It stops with the test.
-func (v *versions) relay(from string, to Peer) Peer {
+func (v *versionRelays) relay(from string, to Peer) Peer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		v.t.Fatal(err)
@@ -68,7 +68,7 @@ func (v *versions) relay(from string, to Peer) Peer {
 }
 
 // pass forwards one connection in both directions until either end closes it.
-func (v *versions) pass(conn net.Conn, from string, to Peer) {
+func (v *versionRelays) pass(conn net.Conn, from string, to Peer) {
 	defer conn.Close()
 	target, err := net.Dial("tcp", to.Addr)
 	if err != nil {
@@ -95,7 +95,7 @@ func (v *versions) pass(conn net.Conn, from string, to Peer) {
 }
 
 // frames forwards the frames of a node in the format of the node's version.
-func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
+func (v *versionRelays) frames(dst io.Writer, src *bufio.Reader, who string) {
 	v.mu.Lock()
 	new := v.later[who]
 	v.mu.Unlock()
@@ -106,8 +106,8 @@ func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
 	_, _ = io.Copy(dst, src)
 }
 
-// start starts a member or a client, and closes it when the test ends.
-func (v *versions) start(name string) *Node {
+// startBehindRelays starts a member or a client, and closes it when the test ends.
+func startBehindRelays(v *versionRelays, name string) *Node {
 	n := startOnSockets(v.t, name, nil, func(c *Config) {
 		c.LeaseTTL, c.Role = 3*time.Second, RoleClient
 		for _, p := range v.peers {
@@ -130,11 +130,11 @@ func (v *versions) start(name string) *Node {
 // The members are upgraded one by one while locks are in use.
 func TestVersionsMix(t *testing.T) {
 	t.Parallel()
-	v := &versions{t: t, peers: freePeers(t, 3), later: map[string]bool{}, down: map[string]bool{"client": true}}
+	v := &versionRelays{t: t, peers: freePeers(t, 3), later: map[string]bool{}, down: map[string]bool{"client": true}}
 	nodes := make(map[string]*Node)
 	for _, p := range v.peers {
 		v.down[p.Name] = true
-		nodes[p.Name] = v.start(p.Name)
+		nodes[p.Name] = startBehindRelays(v, p.Name)
 	}
 	ready := func() {
 		for name, n := range nodes {
@@ -149,7 +149,7 @@ func TestVersionsMix(t *testing.T) {
 			v.set(v.down, name, false)
 		}
 	}
-	nodes["client"] = v.start("client")
+	nodes["client"] = startBehindRelays(v, "client")
 	ready()
 	held, err := nodes["client"].Mutex("held", WithLongHold()).Lock(t.Context())
 	if err != nil {
@@ -162,7 +162,7 @@ func TestVersionsMix(t *testing.T) {
 			t.Error(err)
 		}
 		v.set(v.later, p.Name, true)
-		nodes[p.Name] = v.start(p.Name)
+		nodes[p.Name] = startBehindRelays(v, p.Name)
 		ready()
 		before := passed.Load()
 		testutil.Eventually(t, "further locks to be acquired", func() bool { return passed.Load() > before+10 })

@@ -28,8 +28,8 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// rig is the monitor of the member a, whose view and network a test changes at will.
-type rig struct {
+// fakeMember is the member a as its monitor sees it. A test changes its view and its network.
+type fakeMember struct {
 	*View
 
 	t        *testing.T
@@ -39,11 +39,11 @@ type rig struct {
 	resolver *transport.Resolver
 }
 
-// withRig runs a test on a healthy cluster of a, b and c.
-func withRig(t *testing.T, test func(*rig)) {
+// withFakeMember runs a test on the view of a healthy cluster of a, b and c.
+func withFakeMember(t *testing.T, test func(*fakeMember)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, View: &View{wall: time.Now(), clocks: wallclock.At(time.Now())}}
+		r := &fakeMember{t: t, View: &View{wall: time.Now(), clocks: wallclock.At(time.Now())}}
 		r.Status = node.Status{
 			Name: "a", Majority: 2, Voter: true, Settled: true,
 			HasQuorum: true, HasDirectories: true, StoresValues: true, StoresNewValues: true, StoresNewJobs: true,
@@ -61,21 +61,21 @@ func withRig(t *testing.T, test func(*rig)) {
 	})
 }
 
-func (*rig) Addresses() map[string]string {
+func (*fakeMember) Addresses() map[string]string {
 	return map[string]string{"a": "a:1", "b": "b:1", "c": "c:1", "d": "10.0.0.4:1"}
 }
 
-func (r *rig) Refusal(member string) mtls.Reason {
+func (r *fakeMember) Refusal(member string) mtls.Reason {
 	return map[string]mtls.Reason{"b": r.refusal}[member]
 }
 
-func (r *rig) MissingAddress() string { return r.missing }
+func (r *fakeMember) MissingAddress() string { return r.missing }
 
-func (r *rig) LookupFailure(addr string) (time.Time, error) { return r.resolver.LookupFailure(addr) }
+func (r *fakeMember) LookupFailure(addr string) (time.Time, error) { return r.resolver.LookupFailure(addr) }
 
 // pass lets time pass, and calls each function once a second. It returns the events since the
 // previous call, without the notices.
-func (r *rig) pass(d time.Duration, each ...func(*rig)) (events []status.Event) {
+func (r *fakeMember) pass(d time.Duration, each ...func(*fakeMember)) (events []status.Event) {
 	for range d / time.Second {
 		for _, f := range each {
 			f(r)
@@ -88,7 +88,7 @@ func (r *rig) pass(d time.Duration, each ...func(*rig)) (events []status.Event) 
 }
 
 // resolveWith makes all lookups fail while *err is not nil.
-func (r *rig) resolveWith(err *error) {
+func (r *fakeMember) resolveWith(err *error) {
 	if r.resolver == nil {
 		r.resolver = transport.NewResolver(func(context.Context, string) ([]netip.AddrPort, error) {
 			if *err != nil {
@@ -99,10 +99,10 @@ func (r *rig) resolveWith(err *error) {
 	}
 }
 
-func (r *rig) loseQuorum() { r.HasQuorum, r.Peers[1].Up, r.Peers[2].Up = false, false, false }
+func (r *fakeMember) loseQuorum() { r.HasQuorum, r.Peers[1].Up, r.Peers[2].Up = false, false, false }
 
-func refuse(reason mtls.Reason) func(*rig) {
-	return func(r *rig) {
+func refuse(reason mtls.Reason) func(*fakeMember) {
+	return func(r *fakeMember) {
 		r.Peers[1].Up, r.refusal = false, reason
 		r.monitor.TLSRefused(mtls.Error{Reason: reason}, "b", new(net.TCPAddr), false)
 	}
@@ -111,8 +111,8 @@ func refuse(reason mtls.Reason) func(*rig) {
 const day = 24 * time.Hour
 
 // certify gives the node a certificate that is two minutes old.
-func certify(caLifetime time.Duration, option testca.Option) func(*rig) {
-	return func(r *rig) {
+func certify(caLifetime time.Duration, option testca.Option) func(*fakeMember) {
+	return func(r *fakeMember) {
 		if r.monitor.node.Credentials == nil {
 			ca := testca.New(r.t, testca.ValidFor(caLifetime))
 			r.monitor.node.Credentials = ca.Credentials(ca.Member("dmutex", "a", option))
@@ -122,30 +122,30 @@ func certify(caLifetime time.Duration, option testca.Option) func(*rig) {
 }
 
 // provocations returns a state for the problems that the monitor detects.
-func provocations() map[string]func(*rig) {
-	return map[string]func(*rig){
-		problem.MemberDown:     func(r *rig) { r.Peers[1].Up = false },
-		problem.NoQuorum:       (*rig).loseQuorum,
-		problem.NoCluster:      func(r *rig) { r.loseQuorum(); r.Membership.Version = 0 },
-		problem.Unreachable:    func(r *rig) { r.unreachableFrom = []string{"b", "c"} },
+func provocations() map[string]func(*fakeMember) {
+	return map[string]func(*fakeMember){
+		problem.MemberDown:     func(r *fakeMember) { r.Peers[1].Up = false },
+		problem.NoQuorum:       (*fakeMember).loseQuorum,
+		problem.NoCluster:      func(r *fakeMember) { r.loseQuorum(); r.Membership.Version = 0 },
+		problem.Unreachable:    func(r *fakeMember) { r.unreachableFrom = []string{"b", "c"} },
 		problem.ConnectFailed:  refuse(mtls.ReasonByPeer),
-		problem.Slow:           func(r *rig) { r.Peers[1].Slow = true },
-		problem.NoTokens:       func(r *rig) { r.Peers[1].Up = false; r.monitor.CheckToken(time.Minute) },
-		problem.AddressMissing: func(r *rig) { r.missing = "10.0.0.1:1" },
-		problem.Unresolved:     func(r *rig) { r.resolveWith(new(errors.New("no name server"))) },
-		problem.ConfigMismatch: func(r *rig) { r.Peers[1].Up, r.Peers[1].Mismatch = false, true },
-		problem.Duplicate:      func(r *rig) { r.Duplicates = []string{"b"} },
-		problem.MixedDirectories: func(r *rig) {
+		problem.Slow:           func(r *fakeMember) { r.Peers[1].Slow = true },
+		problem.NoTokens:       func(r *fakeMember) { r.Peers[1].Up = false; r.monitor.CheckToken(time.Minute) },
+		problem.AddressMissing: func(r *fakeMember) { r.missing = "10.0.0.1:1" },
+		problem.Unresolved:     func(r *fakeMember) { r.resolveWith(new(errors.New("no name server"))) },
+		problem.ConfigMismatch: func(r *fakeMember) { r.Peers[1].Up, r.Peers[1].Mismatch = false, true },
+		problem.Duplicate:      func(r *fakeMember) { r.Duplicates = []string{"b"} },
+		problem.MixedDirectories: func(r *fakeMember) {
 			r.Membership.Conflicts = []membership.Conflict{{Name: "b", Kind: membership.HasDirectory}}
 		},
 		problem.CertificateExpires: certify(365*day, testca.ValidFor(13*day)),
 		problem.CertificateExpired: certify(365*day, testca.ValidFor(time.Minute)),
 		problem.CAExpired:          certify(time.Minute, testca.ValidFor(365*day)),
 		problem.CertificateEarly:   certify(365*day, func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }),
-		problem.OtherCluster:       func(r *rig) { r.Membership.Conflicts = []membership.Conflict{{Name: rand.Text()}} },
-		problem.MajorityLost:       func(r *rig) { r.Membership.Replaced = []string{"b", "c"} },
-		problem.ClockWrong:         func(r *rig) { r.wall = r.clocks.Latest.Add(time.Hour) },
-		problem.ClocksDisagree:     func(r *rig) { r.clocks.Latest = r.clocks.Earliest.Add(time.Hour) },
+		problem.OtherCluster:       func(r *fakeMember) { r.Membership.Conflicts = []membership.Conflict{{Name: rand.Text()}} },
+		problem.MajorityLost:       func(r *fakeMember) { r.Membership.Replaced = []string{"b", "c"} },
+		problem.ClockWrong:         func(r *fakeMember) { r.wall = r.clocks.Latest.Add(time.Hour) },
+		problem.ClocksDisagree:     func(r *fakeMember) { r.clocks.Latest = r.clocks.Earliest.Add(time.Hour) },
 		problem.SecretMismatch:     refuse(mtls.ReasonOtherSecret),
 		problem.PeerExpired:        refuse(mtls.ReasonExpired),
 		problem.PeerEarly:          refuse(mtls.ReasonNotYetValid),
@@ -155,29 +155,29 @@ func provocations() map[string]func(*rig) {
 		problem.Rejected:           refuse(mtls.ReasonRejected),
 		problem.PeerPlaintext:      refuse(mtls.ReasonPlain),
 		problem.PeerTLS:            refuse(mtls.ReasonTLS),
-		problem.DiskFailing:        func(r *rig) { r.Condition.DiskError = "full" },
-		problem.DirectoryUnsafe:    func(r *rig) { r.Peers[1].Condition.DiskWarning = "in memory" },
-		problem.StartupOverdue:     func(r *rig) { r.Condition.StartupOverdue = true },
-		problem.Behind:             func(r *rig) { r.Peers[1].Behind = true },
-		problem.LocksFull:          func(r *rig) { r.Condition.LocksFull = true },
-		problem.ClientsFull:        func(r *rig) { r.Condition.ClientsFull = true },
-		problem.ConnectionsFull:    func(r *rig) { r.Condition.RefusesConnections = true },
-		problem.MemberBusy:         func(r *rig) { r.Peers[1].Busy = true },
-		problem.ValuesLow:          func(r *rig) { r.Condition.ValuesLow = true },
-		problem.NoDirectories:      func(r *rig) { r.HasDirectories = false },
-		problem.WritesFail:         func(r *rig) { r.StoresValues = false },
-		problem.Stopping:           func(r *rig) { r.closing = true },
-		problem.CallsFull:          func(r *rig) { r.Overloaded = true },
-		problem.CrowdedOut:         func(r *rig) { r.CrowdedOut = true },
-		problem.Stuck:              func(r *rig) { r.HasQuorum, r.Ahead = false, []string{"b"} },
-		problem.Starting:           func(r *rig) { r.Starting = true },
-		problem.Connecting:         func(r *rig) { r.AwaitingContact = []string{"b", "c"} },
-		problem.Learner:            func(r *rig) { r.Membership.Role = membership.RoleLearner },
-		problem.Unsettled:          func(r *rig) { r.joining = true },
-		problem.InboundRefused: func(r *rig) {
+		problem.DiskFailing:        func(r *fakeMember) { r.Condition.DiskError = "full" },
+		problem.DirectoryUnsafe:    func(r *fakeMember) { r.Peers[1].Condition.DiskWarning = "in memory" },
+		problem.StartupOverdue:     func(r *fakeMember) { r.Condition.StartupOverdue = true },
+		problem.Behind:             func(r *fakeMember) { r.Peers[1].Behind = true },
+		problem.LocksFull:          func(r *fakeMember) { r.Condition.LocksFull = true },
+		problem.ClientsFull:        func(r *fakeMember) { r.Condition.ClientsFull = true },
+		problem.ConnectionsFull:    func(r *fakeMember) { r.Condition.RefusesConnections = true },
+		problem.MemberBusy:         func(r *fakeMember) { r.Peers[1].Busy = true },
+		problem.ValuesLow:          func(r *fakeMember) { r.Condition.ValuesLow = true },
+		problem.NoDirectories:      func(r *fakeMember) { r.HasDirectories = false },
+		problem.WritesFail:         func(r *fakeMember) { r.StoresValues = false },
+		problem.Stopping:           func(r *fakeMember) { r.closing = true },
+		problem.CallsFull:          func(r *fakeMember) { r.Overloaded = true },
+		problem.CrowdedOut:         func(r *fakeMember) { r.CrowdedOut = true },
+		problem.Stuck:              func(r *fakeMember) { r.HasQuorum, r.Ahead = false, []string{"b"} },
+		problem.Starting:           func(r *fakeMember) { r.Starting = true },
+		problem.Connecting:         func(r *fakeMember) { r.AwaitingContact = []string{"b", "c"} },
+		problem.Learner:            func(r *fakeMember) { r.Membership.Role = membership.RoleLearner },
+		problem.Unsettled:          func(r *fakeMember) { r.joining = true },
+		problem.InboundRefused: func(r *fakeMember) {
 			r.monitor.TLSRefused(mtls.Error{Reason: mtls.ReasonExpired}, rand.Text(), new(net.TCPAddr), true)
 		},
-		problem.LocksOmitted: func(r *rig) { r.monitor.ReportLock(problem.LimitsDiffer, "", status.Event{Lock: rand.Text()}) },
+		problem.LocksOmitted: func(r *fakeMember) { r.monitor.ReportLock(problem.LimitsDiffer, "", status.Event{Lock: rand.Text()}) },
 	}
 }
 
@@ -185,14 +185,14 @@ func provocations() map[string]func(*rig) {
 // unless the catalog marks an exception. The test reports the problems that others detect.
 func TestLogAndStatusHaveTheSameCodes(t *testing.T) {
 	for _, k := range problem.Catalog() {
-		withRig(t, func(r *rig) {
+		withFakeMember(t, func(r *fakeMember) {
 			provoke := provocations()[k.Code]
 			if provoke == nil {
 				report := func() { r.monitor.Report(k.Code, "a fact") }
 				if k.Lasts == 0 {
 					report = sync.OnceFunc(report)
 				}
-				provoke = func(*rig) { report() }
+				provoke = func(*fakeMember) { report() }
 			}
 			logged := make(map[string]int)
 			for _, e := range r.pass(10*time.Minute, provoke) {
@@ -218,7 +218,7 @@ func TestLogAndStatusHaveTheSameCodes(t *testing.T) {
 }
 
 func TestReportedProblemsEnd(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		r.monitor.Report(problem.Overloaded, "")
 		r.monitor.Report(problem.ReloadFailed, "")
 		if events := r.pass(time.Hour); len(events) != 3 || events[2].Reason != problem.Overloaded || len(r.Problems()) != 1 {
@@ -232,8 +232,8 @@ func TestReportedProblemsEnd(t *testing.T) {
 }
 
 func TestUnauthenticatedPeersCannotChangeTheStatus(t *testing.T) {
-	withRig(t, func(r *rig) {
-		events := r.pass(10*time.Minute, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
+		events := r.pass(10*time.Minute, func(r *fakeMember) {
 			for _, claimed := range []string{"b", rand.Text()} {
 				r.monitor.TLSRefused(mtls.Error{Reason: mtls.ReasonOtherSecret}, claimed, new(net.TCPAddr), true)
 				r.monitor.HandshakeMismatch(transport.MismatchError{Kind: transport.MismatchCluster, Peer: claimed, Inbound: true})
@@ -250,7 +250,7 @@ func TestUnauthenticatedPeersCannotChangeTheStatus(t *testing.T) {
 
 // A member refuses connections while it stops, which is normal during a restart.
 func TestBriefRefusalsAreNotLogged(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		for range 3 {
 			events := r.pass(5*time.Second, refuse(mtls.ReasonByPeer))
 			r.Peers[1].Up = true
@@ -263,7 +263,7 @@ func TestBriefRefusalsAreNotLogged(t *testing.T) {
 
 // The leases that share one warning may all be lost, so the end of that warning claims no renewal.
 func TestLostLeasesAreNotReportedAsRenewed(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		for i := range maxSimilarWarnings + 1 {
 			r.monitor.ReportLock(problem.NotRenewed, "", status.Event{LeaseID: strconv.Itoa(i)})
 		}
@@ -281,7 +281,7 @@ func TestLostLeasesAreNotReportedAsRenewed(t *testing.T) {
 // The name of a new Kubernetes pod appears late, and CoreDNS caches its absence for another 30
 // seconds.
 func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		r.resolveWith(new(error(&net.DNSError{IsNotFound: true})))
 		for minutes, want := range []int{0, 1} {
 			if got := len(r.pass(time.Minute)); got != want {
@@ -292,7 +292,7 @@ func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
 }
 
 func TestNameServerOutageIsLoggedOnce(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		var failure error
 		r.resolveWith(&failure)
 		want := func(err error, d time.Duration, text string) {
@@ -333,7 +333,7 @@ func TestEveryErrorFitsIntoAMessage(t *testing.T) {
 }
 
 func TestAnswerToAnInspectionIsBounded(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFakeMember(t, func(r *fakeMember) {
 		r.Duplicates = strings.Split("abcdefghijkl", "")
 		r.Membership.Replaced = r.Duplicates
 		if got := r.monitor.Check(r.View); len(got) != node.MaxReportProblems || len(got[0].Members) != node.MaxProblemMembers {
