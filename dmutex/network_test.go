@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -342,4 +344,35 @@ func appendFrame(out, payload []byte) []byte {
 	out = binary.BigEndian.AppendUint16(out, ^n)
 	out = binary.BigEndian.AppendUint32(out, crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
 	return append(out, payload...)
+}
+
+// The public constant is a literal, so that the documentation and docs/reference/api.txt show its
+// value.
+func TestALPNIsTheProtocolOfTheTransport(t *testing.T) {
+	if ALPN != mtls.Protocol {
+		t.Errorf("ALPN is %q, but nodes offer %q", ALPN, mtls.Protocol)
+	}
+}
+
+// When a peer has moved and its host name still resolves to the old address, another node may
+// answer there. The peer then counts as silent, and not as misconfigured.
+func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
+	for _, test := range []struct {
+		kind transport.MismatchKind
+		want error
+	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrConfigMismatch}} {
+		synctest.Test(t, func(t *testing.T) {
+			cl := newCluster(t, options{members: 3, noStateDirs: true})
+			defer cl.close()
+			n := cl.start("n01", nil)
+			time.Sleep(2 * n.cfg.LeaseTTL) // Wait until the startup wait is over.
+			for _, name := range []string{"n02", "n03"} {
+				n.net.PeerMismatch(transport.MismatchError{Kind: test.kind, Peer: name})
+			}
+			synctest.Wait()
+			if err := n.Ready(); !errors.Is(err, test.want) {
+				t.Errorf("%v differs: Ready returned %v, want %v", test.kind, err, test.want)
+			}
+		})
+	}
 }

@@ -3,10 +3,13 @@ package dmutex
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // wantLock checks the holders and the waiters of a lock in both kinds of inspection, on a member
@@ -215,5 +219,210 @@ func TestInternalNamesNeverReachAUser(t *testing.T) {
 				t.Errorf("the transcript lacks %q, so the test misses a case", want)
 			}
 		}
+	})
+}
+
+func TestReadersAndWritersTakeTurns(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		var readers Leases
+		for _, name := range letters("aax") {
+			readers = append(readers, mustLock(t, cl.at(name).Mutex("l", WithShared())))
+		}
+		time.Sleep(quiet)
+		wantError(t, errorOf(cl.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
+		writer := queue(t, cl.at("b").Mutex("l"))
+		late := queue(t, cl.at("a").Mutex("l", WithShared()))
+		wantError(t, errorOf(cl.at("y").Mutex("l", WithShared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
+		for _, reader := range readers {
+			expectWaiting(t, writer, "a reader holds the lock")
+			mustUnlock(t, reader)
+			time.Sleep(quiet)
+		}
+		written := acquiredLater(t, writer)
+		expectWaiting(t, late, "the writer came first")
+		mustUnlock(t, written)
+		if l := acquiredLater(t, late); l.Name() != "l" || l.Slot() != 0 {
+			t.Errorf("the reader holds %q in slot %d, want l without a slot", l.Name(), l.Slot())
+		}
+	})
+}
+
+func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		mustLock(t, cl.at("x").Mutex("l", WithShared(), WithLabel("report")))
+		_, err := cl.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
+		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
+	})
+}
+
+func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		ctx, a := t.Context(), cl.at("a")
+		keep := func(old Value) Value { t.Error("the update ran"); return old }
+		reader := mustLock(t, a.Mutex("r", WithShared()))
+		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithLimit(1))), mustLock(t, a.Mutex("many", WithLimit(MaxLimit)))} {
+			wantError(t, errorOf(l.Value(ctx)), ErrInvalid, "Mutex.Peek", l.Name())
+			wantError(t, l.Update(ctx, keep), ErrInvalid, "Mutex.Peek")
+			wantError(t, errorOf(newProxyLease(l).BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
+			wantError(t, newProxyLease(l).FinishJob(ctx, wire.FinishRequest{}), ErrInvalid, "job")
+		}
+		wantError(t, errorOf(reader.Token(ctx)), ErrInvalid, "no fencing token")
+		mustUnlock(t, reader)
+
+		// These calls must fail without waiting for the lock.
+		mustLock(t, cl.at("b").Mutex("r"))
+		opts := []Option{WithShared(), WithMaxWait(time.Second)}
+		wantError(t, a.Mutex("r", opts...).Update(ctx, keep), ErrInvalid, "Mutex.Peek")
+		wantError(t, errorOf(a.Mutex("r", opts...).DoOnce(ctx, Schedule{Period: "hourly"}, nil)), ErrInvalid, "job")
+	})
+}
+
+func TestInvalidKindsAreRefused(t *testing.T) {
+	runCluster(t, options{steps: "found a a, wait"}, func(t *testing.T, cl *cluster) {
+		ctx, a := t.Context(), cl.at("a")
+		for _, limit := range []int{-1, 0, MaxLimit + 1} {
+			wantError(t, errorOf(a.Mutex("l", WithLimit(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
+		}
+		wantError(t, errorOf(a.Mutex("l", WithLimit(2), WithShared()).TryLock(ctx)), ErrInvalid, "both shared and a semaphore")
+		wantError(t, errorOf(a.Mutex("", WithLimit(2)).Lock(ctx)), ErrInvalid)
+		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalid)
+		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalid)
+		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalid)
+	})
+}
+
+func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		a := cl.at("a")
+		mutex, reader := a.Mutex("l"), a.Mutex("l", WithShared())
+		one, two := a.Mutex("l", WithLimit(1)), a.Mutex("l", WithLimit(2))
+		for name, c := range map[string]struct {
+			outer   []*Mutex
+			inner   *Mutex
+			certain bool
+		}{
+			"a reader in a writer":      {[]*Mutex{mutex}, reader, true},
+			"a writer in a reader":      {[]*Mutex{reader}, mutex, true},
+			"a reader in a reader":      {[]*Mutex{reader}, reader, false},
+			"the second of two slots":   {[]*Mutex{two}, two, false},
+			"the third of two slots":    {[]*Mutex{two, two}, two, true},
+			"the second of one slot":    {[]*Mutex{one}, one, true},
+			"a slot in a mutex":         {[]*Mutex{mutex}, two, true},
+			"a mutex in a slot":         {[]*Mutex{two}, mutex, true},
+			"a reader in the only slot": {[]*Mutex{one}, reader, false},
+			"the only slot in a reader": {[]*Mutex{reader}, one, false},
+		} {
+			ctx, held := t.Context(), Leases{}
+			for _, m := range c.outer {
+				l := acquiredLater(t, lockLater(ctx, m))
+				ctx, held = l.Context(), append(held, l)
+			}
+			ctx, cancel := context.WithTimeout(ctx, testTTL)
+			l, err := c.inner.Lock(ctx)
+			if cancel(); errors.Is(err, ErrInvalid) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
+				t.Errorf("%s: got %v, want ErrInvalid: %v", name, err, c.certain)
+			}
+			if err := held.Unlock(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+func TestSemaphoreAdmitsItsLimit(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		var mu sync.Mutex
+		var wg sync.WaitGroup
+		holding, most, tokens := map[int]bool{}, 0, map[int]uint64{}
+		for _, name := range letters("aabbccxxyy") {
+			wg.Go(func() {
+				l := mustLockWithin(t, cl.at(name).Mutex("db", WithLimit(3)), time.Minute)
+				token, err := l.Token(t.Context())
+				mu.Lock()
+				if l.Name() != "db" || l.Slot() < 1 || l.Slot() > 3 || holding[l.Slot()] || token <= tokens[l.Slot()] {
+					t.Errorf("got slot %d of %q with token %d, %v; held: %v, tokens: %v", l.Slot(), l.Name(), token, err, holding, tokens)
+				}
+				holding[l.Slot()], tokens[l.Slot()] = true, token
+				most = max(most, len(holding))
+				mu.Unlock()
+				time.Sleep(time.Second)
+				mu.Lock()
+				delete(holding, l.Slot())
+				mu.Unlock()
+				_ = l.Unlock()
+			})
+		}
+		if wg.Wait(); most != 3 {
+			t.Errorf("at most %d workers ran at a time, want 3", most)
+		}
+		time.Sleep(testTTL)
+		cl.expectNoState()
+	})
+}
+
+// fill acquires one slot of a semaphore on each of the named nodes, and returns the leases in the
+// order of their slots.
+func (cl *cluster) fill(lock, names string, opts ...Option) (held Leases) {
+	cl.t.Helper()
+	for _, name := range letters(names) {
+		held = append(held, mustLock(cl.t, cl.at(name).Mutex(lock, append(opts, WithLimit(len(names)))...)))
+	}
+	slices.SortFunc(held, func(a, b *Lease) int { return a.Slot() - b.Slot() })
+	time.Sleep(quiet)
+	return held
+}
+
+func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		held := cl.fill("db", "abx")
+		sem := cl.at("y").Mutex("db", WithLimit(3), WithMaxWait(testTTL))
+		wantError(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
+		began := time.Now()
+		wantError(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
+		if waited := time.Since(began); waited != testTTL {
+			t.Errorf("Lock waited for %v, want %v", waited, testTTL)
+		}
+		mustUnlock(t, held[1])
+		time.Sleep(quiet)
+		if l, err := sem.TryLock(t.Context()); err != nil || l.Slot() != 2 {
+			t.Errorf("got %v, want slot 2", err)
+		}
+	})
+}
+
+func TestDifferentLimitsCauseOneWarning(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		const text = "callers disagree on the limit"
+		cl.fill("db", "aaa")
+		_, _ = cl.at("x").Mutex("db", WithLimit(3), WithMaxWait(testTTL)).Lock(t.Context())
+		cl.wantLogged("x", 0, "warning", text)
+		for range 2 {
+			var warned atomic.Bool
+			notice := WithProgress(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
+			_, err := cl.at("y").Mutex("db", WithLimit(2), WithMaxWait(testTTL), notice).Lock(t.Context())
+			busy, ok := errors.AsType[*Error](err)
+			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3, so up to 3 ") || !warned.Load() {
+				t.Errorf("got %#v, and OnWaiting was warned: %v; want both with the warning", err, warned.Load())
+			}
+		}
+		cl.wantLogged("y", 1, "warning", text)
+		_, _ = cl.at("b").Mutex("db", WithMaxWait(testTTL)).Lock(t.Context())
+		cl.wantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
+	})
+}
+
+func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
+	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		const text = "callers disagree on the limit"
+		for i := range 3 * 16 {
+			name := "db" + strconv.Itoa(i)
+			cl.fill(name, "aaa")
+			_, err := cl.at("y").Mutex(name, WithLimit(2), WithMaxWait(testTTL)).Lock(t.Context())
+			if busy, ok := errors.AsType[*Error](err); !ok || !strings.Contains(busy.Warning, text) {
+				t.Fatalf("got %#v, want a Error with the warning", err)
+			}
+		}
+		cl.wantLogged("y", 16, "warning", text)
+		cl.wantLogged("y", 1, "warning", "the log omits further locks")
 	})
 }

@@ -71,7 +71,9 @@ func (r *fakeMember) Refusal(member string) mtls.Reason {
 
 func (r *fakeMember) MissingAddress() string { return r.missing }
 
-func (r *fakeMember) LookupFailure(addr string) (time.Time, error) { return r.resolver.LookupFailure(addr) }
+func (r *fakeMember) LookupFailure(addr string) (time.Time, error) {
+	return r.resolver.LookupFailure(addr)
+}
 
 // pass lets time pass, and calls each function once a second. It returns the events since the
 // previous call, without the notices.
