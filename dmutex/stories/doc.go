@@ -7,4 +7,6 @@
 //
 // Stories start their nodes with package lab or dmutextest. A test that needs a private name of
 // package dmutex, or that concerns one of its files, belongs beside that file and has its name.
+//
+// This package is not covered by the compatibility promise.
 package stories
