@@ -35,6 +35,8 @@ done
 sed -E 's/httpchk [A-Z]+ /httpchk OPTIONS /' "$GUIDE/haproxy.cfg" >haproxy.cfg
 haproxy -db -f haproxy.cfg >haproxy.log 2>&1 &
 
+# A caller bypasses a local agent that is not ready, and /leaderz would not find its lease.
+for host in h1 h2 h3; do await "the agent of $host is ready" curl -fsS http://$host:7990/readyz; done
 for host in h3 h2; do
 	campaign $host
 	await "HAProxy finds the leader on $host" serves $host
