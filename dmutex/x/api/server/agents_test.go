@@ -20,11 +20,11 @@ import (
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.
 const firstAgent, secondAgent = "10.0.0.1:7980", "10.0.0.2:7980"
 
-// pair is a cluster with two agents, a name server, and a caller of both, in virtual time.
-type pair struct {
-	*rig
+// lossyCaller adds a caller to a cluster with two agents. It has a name server that lists both, and
+// its connections to the first agent can fail.
+type lossyCaller struct {
+	*cluster
 
-	agents map[string]*testAgent // by address
 	client *client.Client
 
 	mu      sync.Mutex
@@ -35,72 +35,67 @@ type pair struct {
 	conns   []net.Conn        // The connections to the first agent.
 }
 
-func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
+func withLossyCaller(t *testing.T, f func(t *testing.T, caller *lossyCaller)) {
 	t.Helper()
-	withPairAndTTL(t, testTTL, f)
+	withLossyCallerAndTTL(t, testTTL, f)
 }
 
-func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pair)) {
+func withLossyCallerAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, caller *lossyCaller)) {
 	t.Helper()
-	inRig(t, func(t *testing.T, r *rig) {
-		p := &pair{rig: r, agents: map[string]*testAgent{}, answer: []string{firstAgent, secondAgent}}
-		r.startNodes(lab.Options{Nodes: 3}, ttl, nil)
-		for addr, host := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
-			cfg := r.configOf(host)
-			cfg.Tokens, cfg.AnyHost = []string{testToken}, true
-			p.agents[addr] = r.startAgent(host, cfg)
-			defer func() { _ = p.agents[addr].http.Close() }()
-		}
+	opts := clusterOptions{members: 3, agents: 2, state: inMemory, ttl: ttl, tokens: []string{testToken}, anyHost: true}
+	inCluster(t, opts, func(t *testing.T, c *cluster) {
+		caller := &lossyCaller{cluster: c, answer: []string{firstAgent, secondAgent}}
 		for prefersFirst := false; !prefersFirst; sleep(time.Nanosecond) { // The order depends on the time.
-			p.client = client.New(client.Config{
-				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: p.dial, Lookup: p.lookup,
+			caller.client = client.New(client.Config{
+				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: caller.dial, Lookup: caller.lookup,
 				IsOwnIP: func(netip.Addr) bool { return false },
 			})
-			ips, _ := p.client.Resolve(t.Context())
+			ips, _ := caller.client.Resolve(t.Context())
 			prefersFirst = ips[0] == netip.MustParseAddrPort(firstAgent).Addr()
 		}
-		f(t, p)
+		f(t, caller)
 		sleep(3 * ttl)
 	})
 }
 
-func (p *pair) set(change func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (caller *lossyCaller) set(change func()) {
+	caller.mu.Lock()
+	defer caller.mu.Unlock()
 	change()
 }
 
-func (p *pair) lookup(context.Context, string, string) (ips []netip.Addr, _ error) {
-	p.set(func() {
-		for _, addr := range p.answer {
+func (caller *lossyCaller) lookup(context.Context, string, string) (ips []netip.Addr, _ error) {
+	caller.set(func() {
+		for _, addr := range caller.answer {
 			ips = append(ips, netip.MustParseAddrPort(addr).Addr())
 		}
 	})
 	return ips, nil
 }
 
-func (p *pair) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := p.agents[addr].listener.dial(ctx, network, addr)
+func (caller *lossyCaller) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	host := map[string]string{firstAgent: "n01", secondAgent: "n02"}[addr]
+	conn, err := caller.agents[host].listener.dial(ctx, network, addr)
 	if err != nil {
 		return nil, syscall.ECONNREFUSED
 	}
 	if addr != firstAgent {
 		return conn, nil
 	}
-	p.set(func() { p.conns = append(p.conns, conn) })
-	return lossyConn{conn, p}, nil
+	caller.set(func() { caller.conns = append(caller.conns, conn) })
+	return lossyConn{conn, caller}, nil
 }
 
 // lossyConn is a connection to the first agent.
 type lossyConn struct {
 	net.Conn
-	pair *pair
+	caller *lossyCaller
 }
 
 func (c lossyConn) Write(text []byte) (int, error) {
 	var silent bool
 	var onWrite func(string)
-	if c.pair.set(func() { silent, onWrite = c.pair.silent, c.pair.onWrite }); silent {
+	if c.caller.set(func() { silent, onWrite = c.caller.silent, c.caller.onWrite }); silent {
 		return len(text), nil
 	}
 	if onWrite != nil {
@@ -111,19 +106,19 @@ func (c lossyConn) Write(text []byte) (int, error) {
 
 func (c lossyConn) Read(text []byte) (n int, err error) {
 	n, err = c.Conn.Read(text)
-	c.pair.set(func() {
-		if c.pair.resets > 0 {
-			c.pair.resets, n, err = c.pair.resets-1, 0, syscall.ECONNRESET
+	c.caller.set(func() {
+		if c.caller.resets > 0 {
+			c.caller.resets, n, err = c.caller.resets-1, 0, syscall.ECONNRESET
 		}
 	})
 	return n, err
 }
 
 // kill makes the first agent refuse connections, and closes the open ones.
-func (p *pair) kill() {
-	_ = p.agents[firstAgent].listener.Close()
-	p.set(func() {
-		for _, conn := range p.conns {
+func (caller *lossyCaller) kill() {
+	_ = caller.agents["n01"].listener.Close()
+	caller.set(func() {
+		for _, conn := range caller.conns {
 			_ = conn.Close()
 		}
 	})
@@ -131,59 +126,63 @@ func (p *pair) kill() {
 
 // fault is a way in which the first agent can fail.
 type fault struct {
-	inject func(*pair)
+	inject func(*lossyCaller)
 	within time.Duration // A caller that waits there must have turned to the second agent by then.
 }
 
 func faults() map[string]fault {
 	return map[string]fault{
-		"killed":      {(*pair).kill, 0},
-		"draining":    {func(p *pair) { p.agents[firstAgent].Drain() }, 0},
-		"silent":      {func(p *pair) { p.set(func() { p.silent = true }) }, 5 * time.Second},
-		"partitioned": {func(p *pair) { p.cluster.Links().Isolate("n01") }, testTTL + 2*time.Second},
+		"killed":      {(*lossyCaller).kill, 0},
+		"draining":    {func(caller *lossyCaller) { caller.agents["n01"].Drain() }, 0},
+		"silent":      {func(caller *lossyCaller) { caller.set(func() { caller.silent = true }) }, 5 * time.Second},
+		"partitioned": {func(caller *lossyCaller) { caller.nodes.Links().Isolate("n01") }, testTTL + 2*time.Second},
 	}
 }
 
-func (p *pair) wantLease(lease *client.Lease, err error) {
-	p.t.Helper()
+func (caller *lossyCaller) wantLease(lease *client.Lease, err error) {
+	caller.t.Helper()
 	if err != nil {
-		p.t.Fatal(err)
+		caller.t.Fatal(err)
 	}
-	if err := lease.Unlock(p.t.Context()); err != nil || lease.Agent() != secondAgent {
-		p.t.Errorf("got a lease of %s and %v, want one of the second agent", lease.Agent(), err)
+	if err := lease.Unlock(caller.t.Context()); err != nil || lease.Agent() != secondAgent {
+		caller.t.Errorf("got a lease of %s and %v, want one of the second agent", lease.Agent(), err)
 	}
 }
 
 func TestEachCallFindsTheAgentThatWorks(t *testing.T) {
 	for what, f := range faults() {
-		for name, call := range map[string]func(context.Context, *pair){
-			"Lock":    func(ctx context.Context, p *pair) { p.wantLease(p.client.Lock(ctx, "x", client.Options{})) },
-			"TryLock": func(ctx context.Context, p *pair) { p.wantLease(p.client.TryLock(ctx, "x", client.Options{})) },
-			"MaxWait": func(ctx context.Context, p *pair) {
-				p.wantLease(p.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}))
+		for name, call := range map[string]func(context.Context, *lossyCaller){
+			"Lock": func(ctx context.Context, caller *lossyCaller) {
+				caller.wantLease(caller.client.Lock(ctx, "x", client.Options{}))
 			},
-			"SetValue and Status": func(ctx context.Context, p *pair) {
-				_, err := p.client.SetValue(ctx, "x", client.Write{Data: []byte("a")}, 0)
-				if node, _ := p.client.Status(ctx); err != nil || node.Name != "n02" {
-					p.t.Errorf("got %v and the status of %q", err, node.Name)
+			"TryLock": func(ctx context.Context, caller *lossyCaller) {
+				caller.wantLease(caller.client.TryLock(ctx, "x", client.Options{}))
+			},
+			"MaxWait": func(ctx context.Context, caller *lossyCaller) {
+				caller.wantLease(caller.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}))
+			},
+			"SetValue and Status": func(ctx context.Context, caller *lossyCaller) {
+				_, err := caller.client.SetValue(ctx, "x", client.Write{Data: []byte("a")}, 0)
+				if node, _ := caller.client.Status(ctx); err != nil || node.Name != "n02" {
+					caller.t.Errorf("got %v and the status of %q", err, node.Name)
 				}
 			},
-			"Watch": func(ctx context.Context, p *pair) {
-				for _, err := range p.client.Watch(ctx, "x") {
+			"Watch": func(ctx context.Context, caller *lossyCaller) {
+				for _, err := range caller.client.Watch(ctx, "x") {
 					if err != nil {
-						p.t.Error(err)
+						caller.t.Error(err)
 					}
 					break
 				}
 			},
 		} {
 			t.Run(what+"/"+name, func(t *testing.T) {
-				withPair(t, func(t *testing.T, p *pair) {
-					f.inject(p)
+				withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
+					f.inject(caller)
 					sleep(testTTL)
 					ctx, cancel := context.WithTimeout(t.Context(), min(f.within, 3*time.Second)+100*time.Millisecond)
 					defer cancel()
-					if call(ctx, p); ctx.Err() != nil {
+					if call(ctx, caller); ctx.Err() != nil {
 						t.Error("the call took too long")
 					}
 				})
@@ -195,33 +194,33 @@ func TestEachCallFindsTheAgentThatWorks(t *testing.T) {
 func TestWaiterTurnsToTheNextAgent(t *testing.T) {
 	for what, f := range faults() {
 		t.Run(what, func(t *testing.T) {
-			withPair(t, func(t *testing.T, p *pair) {
-				blocker, err := p.cluster.Node("n03").Mutex("y").Lock(t.Context())
+			withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
+				blocker, err := caller.nodes.Node("n03").Mutex("y").Lock(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
 				// The caller holds x at the first agent, and waits there for y.
 				result := inBackground(func() client.Leases {
-					leases, _ := p.client.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}})
+					leases, _ := caller.client.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}})
 					return leases
 				})
 				alone := inBackground(func() *client.Lease {
-					lease, _ := p.client.Lock(t.Context(), "y", client.Options{})
+					lease, _ := caller.client.Lock(t.Context(), "y", client.Options{})
 					return lease
 				})
 				sleep(5 * time.Second)
-				f.inject(p)
-				if sleep(f.within + 100*time.Millisecond); p.cluster.Node("n02").Status().Waiting == 0 {
+				f.inject(caller)
+				if sleep(f.within + 100*time.Millisecond); caller.nodes.Node("n02").Status().Waiting == 0 {
 					t.Errorf("nobody waits at the second agent after %v", f.within)
 				}
 				_ = blocker.Unlock()
 				for range 2 {
 					select {
 					case lease := <-alone:
-						p.wantLease(lease, nil)
+						caller.wantLease(lease, nil)
 					case leases := <-result:
-						p.wantLease(leases[0], nil)
-						p.wantLease(leases[1], nil)
+						caller.wantLease(leases[0], nil)
+						caller.wantLease(leases[1], nil)
 					case <-time.After(3 * testTTL):
 						t.Fatal("a waiter was not served")
 					}
@@ -233,14 +232,14 @@ func TestWaiterTurnsToTheNextAgent(t *testing.T) {
 
 // One member that is down is no reason to give up a place in the queue.
 func TestWaiterStaysWithAnAgentThatHasAQuorum(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
-		p.cluster.Links().Isolate("n03")
-		blocker, err := p.cluster.Node("n02").Mutex("x").Lock(t.Context())
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
+		caller.nodes.Links().Isolate("n03")
+		blocker, err := caller.nodes.Node("n02").Mutex("x").Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.AfterFunc(3*time.Second, func() { _ = blocker.Unlock() })
-		lease, err := p.client.Lock(t.Context(), "x", client.Options{})
+		lease, err := caller.client.Lock(t.Context(), "x", client.Options{})
 		if err != nil || lease.Agent() != firstAgent || lease.Unlock(t.Context()) != nil {
 			t.Errorf("got %v, want a lease of the first agent", err)
 		}
@@ -250,15 +249,15 @@ func TestWaiterStaysWithAnAgentThatHasAQuorum(t *testing.T) {
 // With a long lease TTL, an agent needs several polls to decide that a try has failed.
 func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 	const ttl = 2 * time.Minute
-	withPairAndTTL(t, ttl, func(t *testing.T, p *pair) {
-		p.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
+	withLossyCallerAndTTL(t, ttl, func(t *testing.T, caller *lossyCaller) {
+		caller.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
 		sleep(ttl)
 		ctx, cancel := context.WithTimeout(t.Context(), ttl)
 		defer cancel()
-		if _, err := p.client.TryLock(ctx, "x", client.Options{}); status.CodeOf(err) != status.CodeNoQuorum {
+		if _, err := caller.client.TryLock(ctx, "x", client.Options{}); status.CodeOf(err) != status.CodeNoQuorum {
 			t.Errorf("TryLock: got %v, want no_quorum", err)
 		}
-		if _, err := p.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}); status.CodeOf(err) != status.CodeNoQuorum {
+		if _, err := caller.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}); status.CodeOf(err) != status.CodeNoQuorum {
 			t.Errorf("Lock: got %v, want no_quorum", err)
 		}
 	})
@@ -266,14 +265,14 @@ func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 
 // The next agent would report the lock as busy, because the first one has acquired it.
 func TestRequestIsRepeatedAfterABrokenConnection(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		var once sync.Once
-		p.onWrite = func(text string) {
+		caller.onWrite = func(text string) {
 			if strings.Contains(text, "/acquire") {
-				once.Do(func() { p.set(func() { p.resets = 2 }) }) // net/http itself repeats the request once.
+				once.Do(func() { caller.set(func() { caller.resets = 2 }) }) // net/http itself repeats the request once.
 			}
 		}
-		lease, err := p.client.TryLock(t.Context(), "x", client.Options{})
+		lease, err := caller.client.TryLock(t.Context(), "x", client.Options{})
 		if err != nil || lease.Agent() != firstAgent || lease.Unlock(t.Context()) != nil {
 			t.Errorf("got %v, want the lease that the first agent has acquired", err)
 		}
@@ -281,19 +280,19 @@ func TestRequestIsRepeatedAfterABrokenConnection(t *testing.T) {
 }
 
 func TestLeaseStaysWithItsAgentWhenTheNameMoves(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		ctx := t.Context()
-		p.set(func() { p.answer = []string{firstAgent} })
-		lease, err := p.client.Lock(ctx, "x", client.Options{})
+		caller.set(func() { caller.answer = []string{firstAgent} })
+		lease, err := caller.client.Lock(ctx, "x", client.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.set(func() { p.answer = []string{secondAgent} })
+		caller.set(func() { caller.answer = []string{secondAgent} })
 		sleep(31 * time.Second)
-		_, _ = p.client.Status(ctx) // This call starts a new lookup.
+		_, _ = caller.client.Status(ctx) // This call starts a new lookup.
 		sleep(time.Second)
-		p.wantLease(p.client.Lock(ctx, "y", client.Options{}))
-		p.client.Close()
+		caller.wantLease(caller.client.Lock(ctx, "y", client.Options{}))
+		caller.client.Close()
 		_, tokenErr := lease.Token(ctx)
 		_, writeErr := lease.SetValue(ctx, client.Write{Data: []byte("a")})
 		_, readErr := lease.Value(ctx)
@@ -306,13 +305,13 @@ func TestLeaseStaysWithItsAgentWhenTheNameMoves(t *testing.T) {
 }
 
 func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
-		lease, err := p.client.Lock(t.Context(), "x", client.Options{})
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
+		lease, err := caller.client.Lock(t.Context(), "x", client.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		sleep(testTTL)
-		p.kill()
+		caller.kill()
 		left := lease.Remaining()
 		if sleep(left - time.Millisecond); left < testTTL/2 || lease.Context().Err() != nil {
 			t.Errorf("the lease has ended before its deadline, which was %v away", left)
@@ -322,29 +321,29 @@ func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
 				t.Error("the lease has outlived its deadline")
 			}
 		})
-		next, err := p.client.Lock(t.Context(), "x", client.Options{})
+		next, err := caller.client.Lock(t.Context(), "x", client.Options{})
 		if lease.Context().Err() == nil {
 			t.Error("two leases are valid")
 		}
-		p.wantLease(next, err)
+		caller.wantLease(next, err)
 	})
 }
 
 // The first agent stores the value, but the response is lost. The agent then refuses connections.
 func TestWriteWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
-		p.onWrite = func(text string) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
+		caller.onWrite = func(text string) {
 			if strings.HasPrefix(text, "PUT") {
-				p.set(func() { p.resets = 1 })
-				_ = p.agents[firstAgent].listener.Close()
+				caller.set(func() { caller.resets = 1 })
+				_ = caller.agents["n01"].listener.Close()
 			}
 		}
-		_, err := p.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a")}, 0)
+		_, err := caller.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a")}, 0)
 		if _, unknown := errors.AsType[*client.UnreachableError](err); !unknown {
 			t.Errorf("got %v, want an UnreachableError", err)
 		}
 		for name, want := range map[string]uint64{"n01": 1, "n02": 0} {
-			if got := p.cluster.Node(name).Status().Acquired; got != want {
+			if got := caller.nodes.Node(name).Status().Acquired; got != want {
 				t.Errorf("%s acquired the lock %d times, want %d", name, got, want)
 			}
 		}
@@ -353,23 +352,23 @@ func TestWriteWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 
 // The release that withdraws a request may be delayed. It must not end a later lease of the caller.
 func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		var acquires, releases []string
-		p.onWrite = func(text string) {
+		caller.onWrite = func(text string) {
 			if _, secret, ok := strings.Cut(text, `"secret":"`); ok && strings.Contains(text, "/release") {
-				p.set(func() { releases = append(releases, secret[:26]) })
+				caller.set(func() { releases = append(releases, secret[:26]) })
 			} else if ok && strings.Contains(text, "/acquire") {
-				p.set(func() { acquires = append(acquires, secret[:26]) })
+				caller.set(func() { acquires = append(acquires, secret[:26]) })
 			}
 		}
-		p.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
+		caller.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
 		sleep(testTTL)
 		began := time.Now()
-		_, err := p.client.Lock(t.Context(), "x", client.Options{MaxWait: 7 * time.Second})
+		_, err := caller.client.Lock(t.Context(), "x", client.Options{MaxWait: 7 * time.Second})
 		if status.CodeOf(err) != status.CodeNoQuorum || time.Since(began) > 8*time.Second {
 			t.Errorf("got %v after %v, want no_quorum after 7s", err, time.Since(began))
 		}
-		p.set(func() {
+		caller.set(func() {
 			if len(acquires) < 2 || len(releases) == 0 || releases[0] != acquires[0] || acquires[1] == acquires[0] {
 				t.Errorf("the first agent saw the requests %v and the withdrawals %v", acquires, releases)
 			}
@@ -378,17 +377,19 @@ func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
 }
 
 // behindBalancer returns a client that calls choose for the agent of each new connection.
-func (p *pair) behindBalancer(choose func() string) *client.Client {
+func (caller *lossyCaller) behindBalancer(choose func() string) *client.Client {
 	return client.New(client.Config{
 		Addr: "10.0.0.9:7980", Token: testToken,
-		Dial: func(ctx context.Context, network, _ string) (net.Conn, error) { return p.dial(ctx, network, choose()) },
+		Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return caller.dial(ctx, network, choose())
+		},
 	})
 }
 
 func TestLoadBalancerIsNamed(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		var dials atomic.Int32
-		c := p.behindBalancer(func() string { return []string{firstAgent, secondAgent}[dials.Add(1)%2] })
+		c := caller.behindBalancer(func() string { return []string{firstAgent, secondAgent}[dials.Add(1)%2] })
 		defer c.Close()
 		lease, err := c.Lock(t.Context(), "a", client.Options{})
 		if err != nil {
@@ -412,11 +413,11 @@ func TestLoadBalancerIsNamed(t *testing.T) {
 }
 
 func TestLoadBalancerIsNamedDuringTheProbesOfAnotherCall(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		const firstProbe = 3 // The acquire call and the first renewal dial before it.
 		var dials atomic.Int32
 		probing := make(chan struct{})
-		c := p.behindBalancer(func() string {
+		c := caller.behindBalancer(func() string {
 			n := dials.Add(1)
 			if n == firstProbe {
 				close(probing)
@@ -439,9 +440,9 @@ func TestLoadBalancerIsNamedDuringTheProbesOfAnotherCall(t *testing.T) {
 }
 
 func TestAgentUnderANewNameIsNoLoadBalancer(t *testing.T) {
-	withPair(t, func(t *testing.T, p *pair) {
+	withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 		var agent atomic.Value
-		c := p.behindBalancer(func() string { return agent.Load().(string) })
+		c := caller.behindBalancer(func() string { return agent.Load().(string) })
 		for _, next := range []string{firstAgent, secondAgent, firstAgent, secondAgent} {
 			agent.Store(next)
 			if _, err := c.SetValue(t.Context(), "a", client.Write{Data: []byte(next)}, 0); err != nil {
@@ -454,10 +455,10 @@ func TestAgentUnderANewNameIsNoLoadBalancer(t *testing.T) {
 
 // The code canceled exists only in Go. Callers back off only if they learn of the overload.
 func TestWaitThatRunsOutUnderLoadIsAnOverload(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.node.lockErr = status.CodeCanceled.Errorf("too late").WithCause(context.DeadlineExceeded)
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		s.node.lockErr = status.CodeCanceled.Errorf("too late").WithCause(context.DeadlineExceeded)
 		for body, want := range map[string]string{`{"backlog":true}`: `"code":"overloaded"`, `{}`: `"code":"busy"`} {
-			if _, got := w.raw(post("a/acquire", body)); !strings.Contains(got, want) {
+			if _, got := s.listener.raw(post("a/acquire", body)); !strings.Contains(got, want) {
 				t.Errorf("%s: got %s, want %s", body, got, want)
 			}
 		}

@@ -28,20 +28,20 @@ func TestOnlyALocalCallerIsWatched(t *testing.T) {
 		"a clone of the machine":  {"192.0.2.2:1", `,"namespace":7`, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, 1, false, func(t *testing.T, s *site) {
-				s.server.cfg.PIDNamespace = 7
+			inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+				c.server.cfg.PIDNamespace = 7
 				ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(local)))
 				body := "{" + strings.TrimSuffix(callerField, "}") + test.namespace + "}}"
 				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/v1/locks/x/acquire", strings.NewReader(body)), httptest.NewRecorder()
 				r.RemoteAddr = test.from
-				s.server.Handler().ServeHTTP(w, r)
+				c.server.Handler().ServeHTTP(w, r)
 				var lease wire.LeaseResponse
 				if err := json.Unmarshal(w.Body.Bytes(), &lease); err != nil || w.Code != 200 || (lease.DeadlineNS != 0) != test.sharesClock {
 					t.Errorf("got %d %s, want a reading of the agent's clock: %v", w.Code, w.Body, test.sharesClock)
 				}
-				s.processes.kill(callerPID)
+				c.processes.kill(callerPID)
 				sleep(testTTL / 4)
-				s.wantHeld(!test.watched, "after the exit of the process that the agent sees")
+				c.wantHeld(!test.watched, "after the exit of the process that the agent sees")
 			})
 		})
 	}
@@ -59,13 +59,13 @@ func TestEachCallHasAHost(t *testing.T) {
 		{"192.0.2.2:1", `{"host":"a\nb"}`, "control or invisible character"},
 		{"192.0.2.2:1", `{"host":"` + strings.Repeat("h", 129) + `"}`, "host has 129 bytes"},
 	} {
-		atSite(t, 1, false, func(t *testing.T, s *site) {
+		inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 			ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, local)
 			var last string
 			for range 2 { // The response to the second call describes the holder.
 				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/v1/locks/x/acquire", strings.NewReader(test.body)), httptest.NewRecorder()
 				r.RemoteAddr = test.from
-				s.server.Handler().ServeHTTP(w, r)
+				c.server.Handler().ServeHTTP(w, r)
 				last = w.Body.String()
 			}
 			if !strings.Contains(last, test.want) {

@@ -24,17 +24,17 @@ func sendAndShut(t *testing.T, conn net.Conn, request string) {
 
 // The server cannot tell a caller that has shut down its sending side from one that has left.
 func TestCallerThatHalfClosesCountsAsGone(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
-		holder := s.want("200", "taken/acquire", `{"ttl_ms":60000}`)
-		s.want("200", "taken/renew", holder.body())
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
+		holder := c.want("200", "taken/acquire", `{"ttl_ms":60000}`)
+		c.want("200", "taken/renew", holder.body())
 		for _, request := range []string{
 			post("x/acquire", `{"ttl_ms":3600000}`),
 			post("x/acquire", `{"ttl_ms":3600000,"token":true}`),
 			post("x/acquire", `{"ttl_ms":3600000,"secret":"0123456789abcdef","wait_ms":3600000,"poll_ms":1000}`),
 			post("taken/acquire", `{"wait_ms":3600000}`),
 		} {
-			conn, _ := s.dial(t.Context(), "tcp", "")
+			conn, _ := c.dial(t.Context(), "tcp", "")
 			sendAndShut(t, conn, request)
 			response, _ := io.ReadAll(conn)
 			_ = conn.Close()
@@ -42,25 +42,25 @@ func TestCallerThatHalfClosesCountsAsGone(t *testing.T) {
 				t.Errorf("%q: got %q, want status 500 for a canceled call", request, text)
 			}
 			sleep(testTTL / 2)
-			if node := s.cluster.Node("n01").Status(); node.Waiting != 0 {
+			if node := c.nodes.Node("n01").Status(); node.Waiting != 0 {
 				t.Errorf("%q: %d callers wait, want none", request, node.Waiting)
 			}
-			s.wantHeld(false, "after "+request)
+			c.wantHeld(false, "after "+request)
 		}
-		s.want("200", "taken/release", holder.body())
-		wantNothingLeft(t, s.server)
+		c.want("200", "taken/release", holder.body())
+		wantNothingLeft(t, c.server)
 	})
 }
 
 func TestCallerThatClosesLeavesTheQueue(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.want("200", "x/acquire", "")
-		conn, _ := s.dial(t.Context(), "tcp", "")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.want("200", "x/acquire", "")
+		conn, _ := c.dial(t.Context(), "tcp", "")
 		_, _ = io.WriteString(conn, post("x/acquire", `{"wait_ms":60000}`))
 		synctest.Wait()
 		_ = conn.Close()
 		synctest.Wait()
-		if waiting := s.cluster.Node("n01").Status().Waiting; waiting != 0 {
+		if waiting := c.nodes.Node("n01").Status().Waiting; waiting != 0 {
 			t.Errorf("%d callers wait, want none", waiting)
 		}
 	})

@@ -25,18 +25,18 @@ import (
 
 // delegate stands for the processes that have the value secret of a lease of x.
 type delegate struct {
-	*site
+	*cluster
 
 	lease      *reply
 	delegation client.Delegation
 }
 
 // delegate acquires x with further fields, for longer than any test lasts.
-func (s *site) delegate(fields string) delegate {
-	s.t.Helper()
-	lease := s.want("200", "x/acquire", `{"ttl_ms":600000`+fields+"}")
-	s.want("200", "x/renew", lease.body())
-	return delegate{s, lease, client.Delegation{
+func (c *cluster) delegate(fields string) delegate {
+	c.t.Helper()
+	lease := c.want("200", "x/acquire", `{"ttl_ms":600000`+fields+"}")
+	c.want("200", "x/renew", lease.body())
+	return delegate{c, lease, client.Delegation{
 		Lock: "x", Agent: "http://" + access.DefaultPort, Secret: lease.ValueSecret, TTLMS: testTTL.Milliseconds(),
 	}}
 }
@@ -74,8 +74,8 @@ func (d delegate) restartAgent() {
 func (d delegate) release() { d.want("200", "x/release", d.lease.body()) }
 
 func TestAbandonedWriteNeverFollowsACallOfAnotherProcess(t *testing.T) {
-	atSite(t, 3, true, func(_ *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
+		d := c.delegate("")
 		defer d.release()
 		for _, later := range []func() (status.Value, error){d.read, func() (status.Value, error) { return d.set("b") }} {
 			for restartAt := range 4 {
@@ -84,26 +84,26 @@ func TestAbandonedWriteNeverFollowsACallOfAnotherProcess(t *testing.T) {
 						d.restartAgent()
 					}
 				}
-				s.wantValue("b", nil)(d.set("b"))
+				c.wantValue("b", nil)(d.set("b"))
 				abandoned := d.put(status.CodeSequenceNeeded, 0)
 				maybeRestart(1)
-				s.wantValue("b", nil)(later())
+				c.wantValue("b", nil)(later())
 				maybeRestart(2)
 				d.put(status.CodeSequenceNeeded, abandoned)
 				maybeRestart(3)
 				d.put(status.CodeOutOfOrder, abandoned)
-				s.wantValue("b", nil)(d.read())
+				c.wantValue("b", nil)(d.read())
 			}
 		}
 	})
 }
 
 func TestDelegatedWriteTakesEffectOnce(t *testing.T) {
-	atSite(t, 3, true, func(_ *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
+		d := c.delegate("")
 		defer d.release()
 		for _, between := range []func(){func() {}, func() { sleep(testTTL) }, d.restartAgent} {
-			s.wantValue("b", nil)(d.set("b"))
+			c.wantValue("b", nil)(d.set("b"))
 			sequence := d.put(status.CodeSequenceNeeded, 0)
 			between()
 			d.put("", sequence)
@@ -111,30 +111,30 @@ func TestDelegatedWriteTakesEffectOnce(t *testing.T) {
 			for _, refused := range []uint64{sequence, sequence + 1, math.MaxUint64} {
 				d.put(status.CodeOutOfOrder, refused)
 			}
-			s.wantValue("a", nil)(d.read())
+			c.wantValue("a", nil)(d.read())
 		}
 	})
 }
 
 // The next agent would not know a number that is issued after the leases have been saved.
 func TestRestartingAgentIssuesNoNumber(t *testing.T) {
-	atSite(t, 3, true, func(_ *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
+		d := c.delegate("")
 		defer d.release()
-		s.delays.Store("Suspend", time.Second/10)
+		c.delays.Store("Suspend", time.Second/10)
 		restarted := inBackground(func() bool { d.restartAgent(); return true })
 		d.put(status.CodeClosed, 0)
-		s.wantValue("b", nil)(d.set("b"))
+		c.wantValue("b", nil)(d.set("b"))
 		<-restarted
 	})
 }
 
 func TestRestartWaitsForARunningWrite(t *testing.T) {
-	atSite(t, 3, true, func(_ *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
+		d := c.delegate("")
 		defer d.release()
-		s.delays.Store("Update", testTTL/5)
-		written := inBackground(func() bool { s.wantValue("b", nil)(d.set("b")); return true })
+		c.delays.Store("Update", testTTL/5)
+		written := inBackground(func() bool { c.wantValue("b", nil)(d.set("b")); return true })
 		sleep(testTTL / 10)
 		d.restartAgent()
 		<-written
@@ -142,32 +142,32 @@ func TestRestartWaitsForARunningWrite(t *testing.T) {
 }
 
 func TestHolderCannotUseTheValueBesideADelegate(t *testing.T) {
-	atSite(t, 3, true, func(_ *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
+		d := c.delegate("")
 		defer d.release()
-		s.wantStorage("200 ", storageWrites()[0], d.lease.Secret, 1)
-		s.wantValue("b", nil)(d.set("b"))
+		c.wantStorage("200 ", storageWrites()[0], d.lease.Secret, 1)
+		c.wantValue("b", nil)(d.set("b"))
 		d.restartAgent()
 		for i, call := range storageCalls() {
-			s.wantStorage(map[bool]string{true: wire.ValueSecretHeader, false: "200 "}[call.name == "value"], call, d.lease.Secret, 2+i)
+			c.wantStorage(map[bool]string{true: wire.ValueSecretHeader, false: "200 "}[call.name == "value"], call, d.lease.Secret, 2+i)
 		}
-		s.wantValue("b", nil)(d.read())
+		c.wantValue("b", nil)(d.read())
 	})
 }
 
 // The processes need more connections and more time than the agent allows for one call. Meanwhile
 // the agent restarts, and the holder makes its own calls.
 func TestConcurrentProcessesDoNotFail(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		const writers, updateTime = 100, 100 * time.Millisecond
-		d := s.delegate("")
+		d := c.delegate("")
 		defer d.release()
-		s.server.cfg.MaxConns = func() int { return 60 }
-		s.delays.Store("Update", updateTime)
+		c.server.cfg.MaxConns = func() int { return 60 }
+		c.delays.Store("Update", updateTime)
 		var processes sync.WaitGroup
 		for i := range writers {
 			processes.Go(func() {
-				s.wantValue(strconv.Itoa(i), nil)(d.set(strconv.Itoa(i)))
+				c.wantValue(strconv.Itoa(i), nil)(d.set(strconv.Itoa(i)))
 				if _, err := d.read(); err != nil {
 					t.Errorf("a read: %v", err)
 				}
@@ -176,7 +176,7 @@ func TestConcurrentProcessesDoNotFail(t *testing.T) {
 		for sequence := 1; sequence < 12; sequence++ {
 			sleep(time.Second + updateTime/3)
 			began := time.Now()
-			s.wantStorage("200 ", storageCall{"POST", "forget", ""}, d.lease.Secret, sequence)
+			c.wantStorage("200 ", storageCall{"POST", "forget", ""}, d.lease.Secret, sequence)
 			if took := time.Since(began); took > 3*updateTime {
 				t.Errorf("a call of the holder took %v", took)
 			}
@@ -189,21 +189,21 @@ func TestConcurrentProcessesDoNotFail(t *testing.T) {
 }
 
 func TestValueSecretPermitsOnlyTheValueOfItsLease(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		d := s.delegate("")
-		other := s.want("200", "y/acquire", "{}")
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		d := c.delegate("")
+		other := c.want("200", "y/acquire", "{}")
 		secret := d.lease.ValueSecret
 		header := []string{wire.ValueSecretHeader, secret, wire.SecretHeader, secret, wire.SequenceHeader, "1"}
-		s.server.SetTokens(testToken)
+		c.server.SetTokens(testToken)
 		for request, permitted := range permissions() {
 			if !strings.HasSuffix(permitted, "Y") && !strings.HasSuffix(request, "/value") {
-				if code, text := s.send("", strings.ReplaceAll(request, "{name}", "x"), "", header...); code != http.StatusUnauthorized {
+				if code, text := c.send("", strings.ReplaceAll(request, "{name}", "x"), "", header...); code != http.StatusUnauthorized {
 					t.Errorf("%s: got %d %s, want 401", request, code, text)
 				}
 			}
 		}
-		s.wantValue("b", nil)(d.set("b"))
-		s.wantValue("b", nil)(d.read())
+		c.wantValue("b", nil)(d.set("b"))
+		c.wantValue("b", nil)(d.read())
 		stem, suffix, _ := strings.Cut(secret, secretSeparator)
 		for _, wrong := range [][2]string{
 			{"y", secret},
@@ -213,18 +213,18 @@ func TestValueSecretPermitsOnlyTheValueOfItsLease(t *testing.T) {
 			{"x", d.lease.Secret},
 			{"x", ticketOf("x", d.lease.Secret) + secretSeparator + suffix},
 		} {
-			if code, text := s.send("", "GET "+locksPath+wrong[0]+"/value", "", wire.ValueSecretHeader, wrong[1]); code != http.StatusConflict {
+			if code, text := c.send("", "GET "+locksPath+wrong[0]+"/value", "", wire.ValueSecretHeader, wrong[1]); code != http.StatusConflict {
 				t.Errorf("%q: got %d %s, want 409", wrong, code, text)
 			}
 		}
 
-		s.server.SetTokens()
+		c.server.SetTokens()
 		for _, call := range []string{"x/renew", "x/watch", "x/release"} {
-			s.want("409 not_held unknown", call, fmt.Sprintf(`{"secret":%q}`, secret))
+			c.want("409 not_held unknown", call, fmt.Sprintf(`{"secret":%q}`, secret))
 		}
-		s.want("409 not_held unknown", "x/release", fmt.Sprintf(`{"secret":%q}`, stem))
+		c.want("409 not_held unknown", "x/release", fmt.Sprintf(`{"secret":%q}`, stem))
 		for _, call := range storageCalls() {
-			s.wantStorage(`"reason":"unknown"`, call, secret, 1)
+			c.wantStorage(`"reason":"unknown"`, call, secret, 1)
 		}
 		d.release()
 	})
@@ -234,7 +234,7 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 	for name, end := range map[string]func(delegate){
 		"released":    delegate.release,
 		"forced":      func(d delegate) { _, _ = d.client.ForceUnlock(d.t.Context(), "x", d.lease.ID, "ann") },
-		"partitioned": func(d delegate) { d.cluster.Links().Isolate("n01"); sleep(2 * testTTL) },
+		"partitioned": func(d delegate) { d.nodes.Links().Isolate("n01"); sleep(2 * testTTL) },
 		"forgotten":   func(d delegate) { d.release(); d.restart() },
 		"replaced by a second lease of the request": func(d delegate) {
 			d.release()
@@ -243,10 +243,10 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 		},
 	} {
 		for _, kind := range []string{"", `,"shared":true`, `,"limit":2`} {
-			atSite(t, 3, true, func(t *testing.T, s *site) {
-				s.wantValue("b", nil)(s.client.SetValue(t.Context(), "x", client.Write{Data: []byte("b")}, 0))
-				d := s.delegate("," + ownSecret + kind)
-				s.wantValue("b", nil)(d.read())
+			inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+				c.wantValue("b", nil)(c.client.SetValue(t.Context(), "x", client.Write{Data: []byte("b")}, 0))
+				d := c.delegate("," + ownSecret + kind)
+				c.wantValue("b", nil)(d.read())
 				if _, err := d.set("b"); (kind != "") != (status.CodeOf(err) == status.CodeBadRequest) {
 					t.Errorf("a write under %q: %v", kind, err)
 				}
@@ -261,27 +261,27 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 }
 
 func TestValueSecretIsNeitherSavedNorLogged(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		d := s.delegate("")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		d := c.delegate("")
 		for range 2 * maxUnused {
 			d.put(status.CodeSequenceNeeded, 0)
 		}
-		s.stop()
+		c.stop()
 		var written strings.Builder
-		_ = filepath.WalkDir(s.stateDir, func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(c.stateDir, func(path string, _ fs.DirEntry, _ error) error {
 			text, _ := os.ReadFile(path) // A directory has no text.
 			written.Write(text)
 			return nil
 		})
-		for _, entry := range s.log.AllEntries() {
+		for _, entry := range c.log.AllEntries() {
 			fmt.Fprint(&written, entry.Message, entry.Data)
 		}
 		stem, _, _ := strings.Cut(d.lease.ValueSecret, secretSeparator)
 		if text := written.String(); strings.Contains(text, stem) || !strings.Contains(text, ticketOf("x", d.lease.Secret)) {
 			t.Error("the agent has written the value secret, or has not written the ticket")
 		}
-		s.start()
-		s.wantValue("b", nil)(d.set("b"))
+		c.start()
+		c.wantValue("b", nil)(d.set("b"))
 		d.release()
 	})
 }
@@ -297,16 +297,16 @@ func TestAbandonedNumbersFitIntoTheNote(t *testing.T) {
 }
 
 func TestDelegateGivesUpOnAnAgentThatStaysDown(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		d := s.delegate("")
-		s.stop()
-		defer s.start()
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		d := c.delegate("")
+		c.stop()
+		defer c.start()
 		began := time.Now()
 		if _, err := d.set("b"); !errors.As(err, new(*client.UnreachableError)) || time.Since(began).Round(time.Second) != testTTL {
 			t.Errorf("got %v after %v, want no agent after the lease TTL", err, time.Since(began))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		s.wantValue("", context.DeadlineExceeded)(d.delegation.Value(ctx, client.Config{Dial: s.dial}))
+		c.wantValue("", context.DeadlineExceeded)(d.delegation.Value(ctx, client.Config{Dial: c.dial}))
 	})
 }

@@ -25,17 +25,17 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 	} {
 		for _, restart := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
-				atSite(t, 3, restart, func(_ *testing.T, s *site) {
-					s.supervised()
-					s.processes.kill(test.first...)
+				inCluster(t, clusterOptions{members: 3, state: onDiskIf(restart)}, func(_ *testing.T, c *cluster) {
+					c.supervised()
+					c.processes.kill(test.first...)
 					if restart {
-						s.restart()
+						c.restart()
 					}
 					sleep(5*testTTL + 7*time.Millisecond) // No timer is due at this time.
-					s.wantHeld(true, "while the last process runs")
-					s.processes.kill(test.last)
+					c.wantHeld(true, "while the last process runs")
+					c.processes.kill(test.last)
 					sleep(0)
-					s.wantHeld(false, "as soon as the last process has exited")
+					c.wantHeld(false, "as soon as the last process has exited")
 				})
 			})
 		}
@@ -43,13 +43,13 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 }
 
 func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		s.supervised()
-		info, _ := proxy.Of(s.cluster.Node("n01")).Inspect(t.Context(), "x")
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		c.supervised()
+		info, _ := proxy.Of(c.nodes.Node("n01")).Inspect(t.Context(), "x")
 		holder := info.Lock.Holders[0]
-		s.processes.kill(callerPID, guardPID, groupPID)
+		c.processes.kill(callerPID, guardPID, groupPID)
 		sleep(testTTL)
-		if got := s.log.LastEntry().Data; got[logging.RequestIDKey] != holder.RequestID || got[logging.LeaseIDKey] != holder.LeaseID {
+		if got := c.log.LastEntry().Data; got[logging.RequestIDKey] != holder.RequestID || got[logging.LeaseIDKey] != holder.LeaseID {
 			t.Errorf("got the fields %v, want the request %s and the lease %s", got, holder.RequestID, holder.LeaseID)
 		}
 	})
@@ -58,84 +58,84 @@ func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
 // The agent waits for the exits, so it needs neither time nor frequent checks to notice them.
 func TestLeaseEndsAtTheExitOfItsLastProcess(t *testing.T) {
 	for _, order := range [][]int{{callerPID, groupPID, guardPID}, {callerPID, guardPID, groupPID}, {groupPID, guardPID, callerPID}} {
-		atSite(t, 3, false, func(t *testing.T, s *site) {
-			lease := s.supervised()
+		inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+			lease := c.supervised()
 			for _, pid := range order {
 				sleep(nextCallTime)
-				checks := s.processes.checks.Load()
+				checks := c.processes.checks.Load()
 				sleep(recheckInterval * 2 / 3)
-				if more := s.processes.checks.Load() - checks; more > 4 {
+				if more := c.processes.checks.Load() - checks; more > 4 {
 					t.Errorf("exits in the order %v: %d checks while no process exited, want at most 4", order, more)
 				}
-				s.wantHeld(true, "while a process runs")
-				s.processes.kill(pid)
+				c.wantHeld(true, "while a process runs")
+				c.processes.kill(pid)
 			}
 			sleep(0)
-			s.want("409 not_held exited", "x/renew", lease.body())
+			c.want("409 not_held exited", "x/renew", lease.body())
 		})
 	}
 }
 
 func TestKilledCallerEndsItsLeaseDuringAWatch(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		lease := s.supervised()
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		lease := c.supervised()
 		connected, disconnect := context.WithCancel(t.Context())
-		inBackground(func() *reply { return s.call(connected, "x/watch", lease.with(`"wait_ms":60000`)) })
+		inBackground(func() *reply { return c.call(connected, "x/watch", lease.with(`"wait_ms":60000`)) })
 		sleep(testTTL / 7)
-		s.processes.kill(callerPID, guardPID, groupPID)
+		c.processes.kill(callerPID, guardPID, groupPID)
 		disconnect()
 		sleep(5 * time.Millisecond)
-		s.wantHeld(false, "5 ms after the exit")
+		c.wantHeld(false, "5 ms after the exit")
 	})
 }
 
 func TestAgentPollsIfItCannotWaitForAnExit(t *testing.T) {
 	for name, err := range map[string]error{"an old kernel": errors.ErrUnsupported, "a zombie that seems to run": nil} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, 3, false, func(_ *testing.T, s *site) {
-				s.processes.awaitExit = func() error { return err }
-				s.supervised()
+			inCluster(t, clusterOptions{members: 3}, func(_ *testing.T, c *cluster) {
+				c.processes.awaitExit = func() error { return err }
+				c.supervised()
 				sleep(testTTL / 7) // A busy loop would stop virtual time.
-				s.wantHeld(true, "while the processes run")
-				s.processes.kill(callerPID, guardPID, groupPID)
+				c.wantHeld(true, "while the processes run")
+				c.processes.kill(callerPID, guardPID, groupPID)
 				sleep(blindCheckInterval)
-				s.wantHeld(false, "after the processes have exited")
+				c.wantHeld(false, "after the processes have exited")
 			})
 		})
 	}
 }
 
 func TestProcessThatLeavesTheGroupStopsKeepingTheLease(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		s.supervised()
-		s.processes.kill(callerPID, guardPID)
+	inCluster(t, clusterOptions{members: 3}, func(_ *testing.T, c *cluster) {
+		c.supervised()
+		c.processes.kill(callerPID, guardPID)
 		sleep(2 * testTTL)
-		s.processes.starts.Delete(groupPID)
+		c.processes.starts.Delete(groupPID)
 		sleep(recheckInterval)
-		s.wantHeld(false, "after the group has become empty")
+		c.wantHeld(false, "after the group has become empty")
 	})
 }
 
 func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		wantLost := func(want uint64, when string) {
 			t.Helper()
-			if got := s.cluster.Node("n01").Status().Lost; got != want {
+			if got := c.nodes.Node("n01").Status().Lost; got != want {
 				t.Errorf("%s: the node counts %d losses, want %d", when, got, want)
 			}
 		}
-		s.want("200", "x/release", s.supervised().body())
+		c.want("200", "x/release", c.supervised().body())
 		wantLost(0, "after a release")
-		failed := s.supervised()
+		failed := c.supervised()
 		for _, invalid := range []string{`a\nb`, `\u001b[2J`, strings.Repeat("x", wire.MaxDetailBytes+1)} {
-			s.want("400 bad_request", "x/release", failed.with(`"detail":"`+invalid+`"`))
+			c.want("400 bad_request", "x/release", failed.with(`"detail":"`+invalid+`"`))
 		}
-		s.want("200", "x/release", failed.with(`"gave_up":true,"detail":"it hangs"`))
+		c.want("200", "x/release", failed.with(`"gave_up":true,"detail":"it hangs"`))
 		wantLost(1, "after the caller gave up")
-		s.supervised()
-		s.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.
+		c.supervised()
+		c.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.
 		sleep(testTTL - time.Millisecond)
-		s.wantHeld(true, "within the TTL")
+		c.wantHeld(true, "within the TTL")
 		sleep(time.Millisecond)
 		wantLost(2, "after the caller was stopped")
 	})
@@ -153,13 +153,13 @@ func TestInvisibleProcessesNeitherKeepNorEndALease(t *testing.T) {
 		"another guard":   {callerField, strings.Replace(commandField, `"start":150`, `"start":9`, 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, 1, false, func(_ *testing.T, s *site) {
-				s.want("200", "x/watch", s.want("200", "x/acquire", "{"+fields[0]+"}").with(fields[1]))
-				s.processes.kill(callerPID)
+			inCluster(t, clusterOptions{members: 1}, func(_ *testing.T, c *cluster) {
+				c.want("200", "x/watch", c.want("200", "x/acquire", "{"+fields[0]+"}").with(fields[1]))
+				c.processes.kill(callerPID)
 				sleep(testTTL - time.Millisecond)
-				s.wantHeld(true, "within the TTL")
+				c.wantHeld(true, "within the TTL")
 				sleep(time.Millisecond)
-				s.wantHeld(false, "after the TTL")
+				c.wantHeld(false, "after the TTL")
 			})
 		})
 	}
@@ -176,11 +176,11 @@ func (slowHook) Fire(*logrus.Entry) error {
 }
 
 func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		s.want("200", "x/acquire", `{"ttl_ms":1000}`)
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		c.want("200", "x/acquire", `{"ttl_ms":1000}`)
 		acquired := time.Now()
-		s.server.cfg.Log.(*logrus.Logger).AddHook(slowHook{})
-		if held := s.rival("n02").Sub(acquired); held.Truncate(time.Second) != time.Second {
+		c.server.cfg.Log.(*logrus.Logger).AddHook(slowHook{})
+		if held := c.rival("n02").Sub(acquired); held.Truncate(time.Second) != time.Second {
 			t.Errorf("the lock was free after %v, want its TTL of 1s", held)
 		}
 		sleep(time.Minute)
@@ -190,11 +190,11 @@ func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
 // While a command runs, a response can promise more than the TTL of the lease. That promise must
 // hold even if the command exits and its caller stops renewing.
 func TestPromiseOutlastsTheCommandOfALivingCaller(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		lease := s.want("200", "x/acquire", `{"ttl_ms":300,`+callerField+"}")
-		promised := s.want("200", "x/watch", lease.with(commandField)).deadline
-		s.processes.kill(guardPID, groupPID, orphanPID)
-		if early := promised.Sub(s.rival("n02")); early > 0 {
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		lease := c.want("200", "x/acquire", `{"ttl_ms":300,`+callerField+"}")
+		promised := c.want("200", "x/watch", lease.with(commandField)).deadline
+		c.processes.kill(guardPID, groupPID, orphanPID)
+		if early := promised.Sub(c.rival("n02")); early > 0 {
 			t.Errorf("a rival acquired the lock %v before the promised deadline", early)
 		}
 	})

@@ -19,122 +19,122 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
-func (s *site) holders(query string) (response wire.HoldersResponse) {
-	s.t.Helper()
-	if code, body := s.get("/v1/locks/x/holders" + query); code != http.StatusOK || json.Unmarshal([]byte(body), &response) != nil || response.Holders == nil {
-		s.t.Errorf("holders%s: got %d %s", query, code, body)
+func (c *cluster) holders(query string) (response wire.HoldersResponse) {
+	c.t.Helper()
+	if code, body := c.get("/v1/locks/x/holders" + query); code != http.StatusOK || json.Unmarshal([]byte(body), &response) != nil || response.Holders == nil {
+		c.t.Errorf("holders%s: got %d %s", query, code, body)
 	}
 	return response
 }
 
 func TestLongPollReturnsAtAChangeAndItsIndexSurvivesARestart(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		nobody := s.holders("")
-		poll := inBackground(func() wire.HoldersResponse { return s.holders("?index=" + nobody.Index) })
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		nobody := c.holders("")
+		poll := inBackground(func() wire.HoldersResponse { return c.holders("?index=" + nobody.Index) })
 		if sleep(10 * testTTL); len(poll) > 0 {
 			t.Fatal("the poll returned without a change")
 		}
-		lease := s.hold("n02", "x", dmutex.WithLabel("h2:80"))
+		lease := c.hold("n02", "x", dmutex.WithLabel("h2:80"))
 		if sleep(testTTL / 10); len(poll) == 0 {
 			t.Fatal("the poll did not return at the change")
 		}
 		held := <-poll
-		s.restart()
+		c.restart()
 		began := time.Now()
-		again := s.holders("?wait_ms=7000&index=" + held.Index)
+		again := c.holders("?wait_ms=7000&index=" + held.Index)
 		if again.Index != held.Index || time.Since(began) != 7*time.Second || len(again.Holders) != 1 ||
 			again.Holders[0].Label != "h2:80" || time.Duration(again.Holders[0].Since) < 7*time.Second {
 			t.Errorf("got %+v after %v, want the unchanged holder after 7s", again, time.Since(began))
 		}
-		s.stop()
+		c.stop()
 		_ = lease.Unlock()
-		s.start()
+		c.start()
 		began = time.Now()
-		if got := s.holders("?index=" + held.Index); len(got.Holders) > 0 || time.Since(began) > time.Second {
+		if got := c.holders("?index=" + held.Index); len(got.Holders) > 0 || time.Since(began) > time.Second {
 			t.Errorf("got %+v after %v, want to learn at once of the release during the restart", got, time.Since(began))
 		}
 	})
 }
 
 // wantWatches checks the number of locks that the agent's node watches.
-func (s *site) wantWatches(when string, want float64) {
-	s.t.Helper()
+func (c *cluster) wantWatches(when string, want float64) {
+	c.t.Helper()
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(metrics.NewCollector(s.cluster.Node("n01")))
+	registry.MustRegister(metrics.NewCollector(c.nodes.Node("n01")))
 	families, err := registry.Gather()
 	for _, family := range families {
 		if family.GetName() == "dmutex_watches" {
 			if got := family.GetMetric()[0].GetGauge().GetValue(); got != want {
-				s.t.Errorf("%s: %v watches are running, want %v", when, got, want)
+				c.t.Errorf("%s: %v watches are running, want %v", when, got, want)
 			}
 			return
 		}
 	}
-	s.t.Fatalf("the metric dmutex_watches is missing: %v", err)
+	c.t.Fatalf("the metric dmutex_watches is missing: %v", err)
 }
 
 func TestPollsShareOneWatchThatEndsAfterTheLastPoll(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		query := "?wait_ms=20000&index=" + s.holders("").Index
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		query := "?wait_ms=20000&index=" + c.holders("").Index
 		for range 20 {
-			go s.holders(query)
+			go c.holders(query)
 		}
 		sleep(10 * time.Second)
-		s.wantWatches("during the polls", 1)
+		c.wantWatches("during the polls", 1)
 		sleep(10*time.Second + proxy.WatchLinger/2)
-		s.wantWatches("between two polls", 1)
-		s.holders("")
+		c.wantWatches("between two polls", 1)
+		c.holders("")
 		sleep(proxy.WatchLinger * 3 / 4)
-		s.wantWatches("soon after the last poll", 1)
+		c.wantWatches("soon after the last poll", 1)
 		sleep(proxy.WatchLinger / 2)
-		s.wantWatches("long after the last poll", 0)
+		c.wantWatches("long after the last poll", 0)
 	})
 }
 
 func TestLongPollDoesNotWaitWhileTheAgentDrains(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		query := "?wait_ms=20000&index=" + s.holders("").Index
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		query := "?wait_ms=20000&index=" + c.holders("").Index
 		poll := inBackground(func() int {
-			code, _ := s.get(locksPath + "x/holders" + query)
+			code, _ := c.get(locksPath + "x/holders" + query)
 			return code
 		})
-		s.want("200", "y/acquire", "") // The lease keeps the agent draining.
+		c.want("200", "y/acquire", "") // The lease keeps the agent draining.
 		sleep(time.Second)
-		stopped := inBackground(func() error { return s.server.Shutdown(t.Context(), s.closeNode) })
+		stopped := inBackground(func() error { return c.server.Shutdown(t.Context(), c.closeNode) })
 		sleep(time.Millisecond)
 		if len(poll) == 0 || <-poll != http.StatusServiceUnavailable {
 			t.Error("the poll did not fail when the agent began to drain")
 		}
-		s.holders("") // Holders that are already known are still reported.
+		c.holders("") // Holders that are already known are still reported.
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
-		s.start()
+		c.start()
 	})
 }
 
 func TestLongPollRefusesBadQueriesAndTooManyLocks(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		for _, target := range []string{"x/holders?idx=1", "x/holders?wait_ms=1s", "x/holders?wait_ms=-1", "x%1Fy/holders"} {
-			if code, body := s.get(locksPath + target); code != http.StatusBadRequest {
+			if code, body := c.get(locksPath + target); code != http.StatusBadRequest {
 				t.Errorf("%s: got %d %s, want 400", target, code, body)
 			}
 		}
 		for i := range 257 {
-			if code, body := s.get(fmt.Sprintf("%s%d/holders", locksPath, i)); (code == http.StatusOK) != (i < 256) {
+			if code, body := c.get(fmt.Sprintf("%s%d/holders", locksPath, i)); (code == http.StatusOK) != (i < 256) {
 				t.Fatalf("lock %d: got %d %s", i, code, body)
 			}
 		}
 		sleep(proxy.WatchLinger)
-		s.holders("")
+		c.holders("")
 	})
 }
 
 func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		ctx, cancel := context.WithCancel(t.Context())
 		result := inBackground(func() (seen []string) {
-			for holders, err := range s.client.Watch(ctx, "x") {
+			for holders, err := range c.client.Watch(ctx, "x") {
 				seen = append(seen, fmt.Sprint(len(holders), string(status.CodeOf(err))))
 			}
 			return seen
@@ -142,11 +142,11 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 		var readers []*dmutex.Lease
 		for _, step := range []func(){
 			func() {},
-			func() { readers = append(readers, s.hold("n02", "x", dmutex.WithShared())) },
-			func() { readers = append(readers, s.hold("n03", "x", dmutex.WithShared())) },
-			s.restart,
-			func() { s.cluster.Links().Isolate("n01") },
-			func() { _, _ = readers[0].Unlock(), readers[1].Unlock(); s.cluster.Links().Heal() },
+			func() { readers = append(readers, c.hold("n02", "x", dmutex.WithShared())) },
+			func() { readers = append(readers, c.hold("n03", "x", dmutex.WithShared())) },
+			c.restart,
+			func() { c.nodes.Links().Isolate("n01") },
+			func() { _, _ = readers[0].Unlock(), readers[1].Unlock(); c.nodes.Links().Heal() },
 			cancel,
 		} {
 			step()
@@ -155,7 +155,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 		if got, want := <-result, []string{"0", "1", "2", "0closed", "2", "0no_quorum", "0"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		for _, err := range s.client.Watch(t.Context(), "x\n") {
+		for _, err := range c.client.Watch(t.Context(), "x\n") {
 			if status.CodeOf(err) != status.CodeBadRequest {
 				t.Fatalf("got %v, want an invalid name", err)
 			}
@@ -164,15 +164,15 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 }
 
 func TestAgentShowsNoLeaseOfItsOwnThatIsOver(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
-		lease := s.hold("n01", "x")
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
+		lease := c.hold("n01", "x")
 		sleep(testTTL / 10)
-		if got := s.holders(""); len(got.Holders) != 1 {
+		if got := c.holders(""); len(got.Holders) != 1 {
 			t.Fatalf("got %+v, want the holder", got)
 		}
 		_ = lease.Unlock()
-		if got := s.holders(""); len(got.Holders) > 0 {
+		if got := c.holders(""); len(got.Holders) > 0 {
 			t.Errorf("got %+v right after Unlock", got)
 		}
 	})

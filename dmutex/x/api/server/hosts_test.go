@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -23,113 +22,68 @@ import (
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
-// hosts are three machines with an agent each, and the machine "web" without one, in virtual time.
-type hosts struct {
-	*rig
-
-	tokens []string // The API tokens of the next agent that starts.
-	agents map[string]*testAgent
-}
-
-func onHosts(t *testing.T, f func(t *testing.T, h *hosts)) {
+// onThreeAgents runs f in a cluster in which each member has an agent.
+func onThreeAgents(t *testing.T, f func(t *testing.T, c *cluster)) {
 	t.Helper()
-	if runtime.GOOS != "linux" {
-		t.Skip("clean restarts need Linux")
-	}
-	inRig(t, func(t *testing.T, r *rig) {
-		h := &hosts{rig: r, tokens: []string{testToken}, agents: map[string]*testAgent{}}
-		r.startNodes(lab.Options{Nodes: 3}, testTTL, map[string]string{"n01": t.TempDir(), "n02": t.TempDir(), "n03": t.TempDir()})
-		for _, name := range agentHosts() {
-			h.serve(name)
-		}
-		defer func() {
-			for _, a := range h.agents {
-				_ = a.http.Close()
-				a.listener.process.Kill()
-			}
-			sleep(time.Minute)
-		}()
-		f(t, h)
-	})
-}
-
-func (h *hosts) addr(host string) string { return h.net.Machine(host).Addr(apiPort) }
-
-func (h *hosts) serve(host string) {
-	cfg := h.configOf(host)
-	cfg.Tokens, cfg.AnyHost = h.tokens, true
-	h.agents[host] = h.startAgent(host, cfg)
-}
-
-// stop stops an agent cleanly, and returns the function that starts its successor.
-func (h *hosts) stop(host string) (start func()) {
-	if err := h.agents[host].Shutdown(h.t.Context(), func() error { return h.cluster.Node(host).Close(h.t.Context()) }); err != nil {
-		h.t.Error(err)
-	}
-	return func() {
-		if _, err := h.cluster.Restart(host); err != nil {
-			h.t.Error(err)
-		}
-		h.serve(host)
-	}
+	inCluster(t, clusterOptions{members: 3, agents: 3, state: onDisk, tokens: []string{testToken}, anyHost: true}, f)
 }
 
 // caller returns a client on a host that lists all agents, unless cfg has an address.
-func (h *hosts) caller(host string, cfg client.Config) *client.Client {
+func (c *cluster) caller(host string, cfg client.Config) *client.Client {
 	if cfg.Addr == "" {
-		cfg.Addr = h.addr("n01") + "," + h.addr("n02") + "," + h.addr("n03")
+		cfg.Addr = c.addr("n01") + "," + c.addr("n02") + "," + c.addr("n03")
 	}
 	if cfg.TokenFile == "" {
 		cfg.Token = testToken
 	}
-	cfg.IsOwnIP = func(ip netip.Addr) bool { return ip == netip.MustParseAddrPort(h.addr(host)).Addr() }
+	cfg.IsOwnIP = func(ip netip.Addr) bool { return ip == netip.MustParseAddrPort(c.addr(host)).Addr() }
 	cfg.Lookup = func(context.Context, string, string) (ips []netip.Addr, _ error) {
 		for _, name := range agentHosts() {
-			ips = append(ips, netip.MustParseAddrPort(h.addr(name)).Addr())
+			ips = append(ips, netip.MustParseAddrPort(c.addr(name)).Addr())
 		}
 		return ips, nil
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = h.net.Machine(host).Start().Dial
+		cfg.Dial = c.net.Machine(host).Start().Dial
 	}
 	cfg.Host = host
 	return client.New(cfg)
 }
 
-// lock acquires a lock until the end of the test, unless the test unlocks it.
-func (h *hosts) lock(c *client.Client, name string) *client.Lease {
-	lease, err := c.Lock(h.t.Context(), name, client.Options{MaxWait: 10 * time.Minute})
+// lockWith acquires a lock until the end of the test, unless the test unlocks it.
+func (c *cluster) lockWith(caller *client.Client, name string) *client.Lease {
+	lease, err := caller.Lock(c.t.Context(), name, client.Options{MaxWait: 10 * time.Minute})
 	if err != nil {
-		h.t.Errorf("Lock: %v", err)
+		c.t.Errorf("Lock: %v", err)
 	}
 	return lease
 }
 
 // wantLeaders checks on which hosts /leaderz is 200 for the lock x.
-func (h *hosts) wantLeaders(when string, want ...string) {
-	h.t.Helper()
+func (c *cluster) wantLeaders(when string, want ...string) {
+	c.t.Helper()
 	var got []string
 	for _, host := range agentHosts() {
-		request, _ := http.NewRequest(http.MethodOptions, "http://"+h.addr(host)+"/leaderz?lock=x", nil)
-		response, err := (&http.Transport{DialContext: h.net.Machine("web").Start().Dial, DisableKeepAlives: true}).RoundTrip(request)
+		request, _ := http.NewRequest(http.MethodOptions, "http://"+c.addr(host)+"/leaderz?lock=x", nil)
+		response, err := (&http.Transport{DialContext: c.net.Machine("web").Start().Dial, DisableKeepAlives: true}).RoundTrip(request)
 		if err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK {
 			got = append(got, host)
 		}
 	}
 	if !slices.Equal(got, want) {
-		h.t.Errorf("%s: /leaderz is 200 on %v, want %v", when, got, want)
+		c.t.Errorf("%s: /leaderz is 200 on %v, want %v", when, got, want)
 	}
 }
 
 func TestCallersPreferTheirOwnHostAndSpreadOverTheOthers(t *testing.T) {
 	testsize.LeaveToCI(t)
 	for _, addr := range []string{"", "agents.example:7980"} {
-		onHosts(t, func(t *testing.T, h *hosts) {
+		onThreeAgents(t, func(t *testing.T, c *cluster) {
 			chosen := func(host string) map[string]int {
 				counts := map[string]int{}
 				for range 60 {
 					sleep(time.Millisecond)
-					lease := h.lock(h.caller(host, client.Config{Addr: addr}), "x")
+					lease := c.lockWith(c.caller(host, client.Config{Addr: addr}), "x")
 					counts[lease.Agent()]++
 					_ = lease.Unlock(t.Context())
 				}
@@ -137,12 +91,12 @@ func TestCallersPreferTheirOwnHostAndSpreadOverTheOthers(t *testing.T) {
 			}
 			remote := chosen("web")
 			for _, host := range agentHosts() {
-				if local := chosen(host); local[h.addr(host)] != 60 || remote[h.addr(host)] < 10 {
+				if local := chosen(host); local[c.addr(host)] != 60 || remote[c.addr(host)] < 10 {
 					t.Errorf("with the address %q, the callers on %s chose %v, and those on web %v", addr, host, local, remote)
 				}
 			}
-			h.stop("n01")
-			if others := chosen("n01"); others[h.addr("n02")] < 15 || others[h.addr("n03")] < 15 {
+			c.stopAgent("n01")
+			if others := chosen("n01"); others[c.addr("n02")] < 15 || others[c.addr("n03")] < 15 {
 				t.Errorf("without their local agent, the callers chose %v", others)
 			}
 		})
@@ -188,28 +142,28 @@ func everyCall() map[string]func(context.Context, *client.Client) error {
 
 func TestNoCallWaitsBehindASilentAgent(t *testing.T) {
 	testsize.SkipUnlessFull(t)
-	for what, silence := range map[string]func(*hosts) (undo func()){
-		"paused": func(h *hosts) func() { return h.agents["n01"].listener.process.Pause() },
-		"unreachable": func(h *hosts) func() {
-			h.net.Isolate("n01")
-			return h.net.Heal
+	for what, silence := range map[string]func(*cluster) (undo func()){
+		"paused": func(c *cluster) func() { return c.agents["n01"].listener.process.Pause() },
+		"unreachable": func(c *cluster) func() {
+			c.net.Isolate("n01")
+			return c.net.Heal
 		},
 	} {
 		for name, call := range everyCall() {
 			t.Run(what+"/"+name, func(t *testing.T) {
-				onHosts(t, func(t *testing.T, h *hosts) {
+				onThreeAgents(t, func(t *testing.T, c *cluster) {
 					// The caller prefers n01, and has used it a moment ago.
-					c := h.caller("n01", client.Config{Dial: h.net.Machine("web").Start().Dial})
-					_, _ = c.Status(t.Context())
-					undo := silence(h)
+					caller := c.caller("n01", client.Config{Dial: c.net.Machine("web").Start().Dial})
+					_, _ = caller.Status(t.Context())
+					undo := silence(c)
 					for _, limit := range []time.Duration{300 * time.Millisecond, 100 * time.Millisecond} {
 						began := time.Now()
-						if err := call(t.Context(), c); err != nil || time.Since(began) > limit {
+						if err := call(t.Context(), caller); err != nil || time.Since(began) > limit {
 							t.Errorf("got %v after %v, want a result within %v", err, time.Since(began), limit)
 						}
 					}
 					undo()
-					if sleep(testTTL); h.cluster.Node("n01").Status().Acquired != 0 {
+					if sleep(testTTL); c.nodes.Node("n01").Status().Acquired != 0 {
 						t.Error("the silent agent has received a request for a lock")
 					}
 				})
@@ -220,28 +174,28 @@ func TestNoCallWaitsBehindASilentAgent(t *testing.T) {
 
 func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 	for _, outage := range []time.Duration{time.Second, time.Minute} {
-		onHosts(t, func(t *testing.T, h *hosts) {
-			leader := h.lock(h.caller("n02", client.Config{}), "x")
-			standby := inBackground(func() *client.Lease { return h.lock(h.caller("n01", client.Config{}), "x") })
+		onThreeAgents(t, func(t *testing.T, c *cluster) {
+			leader := c.lockWith(c.caller("n02", client.Config{}), "x")
+			standby := inBackground(func() *client.Lease { return c.lockWith(c.caller("n01", client.Config{}), "x") })
 			sleep(testTTL)
-			start := h.stop("n01")
-			if sleep(outage); h.cluster.Node("n02").Status().Waiting+h.cluster.Node("n03").Status().Waiting != 1 {
+			start := c.stopAgent("n01")
+			if sleep(outage); c.nodes.Node("n02").Status().Waiting+c.nodes.Node("n03").Status().Waiting != 1 {
 				t.Error("the standby does not wait at another agent")
 			}
 			start()
-			for h.cluster.Node("n01").Ready() != nil {
+			for c.nodes.Node("n01").Ready() != nil {
 				sleep(10 * time.Millisecond)
 			}
 			sleep(300 * time.Millisecond)
 			released := time.Now()
 			_ = leader.Unlock(t.Context())
 			lease := <-standby
-			if lease.Agent() != h.addr("n01") || time.Since(released) > 100*time.Millisecond {
+			if lease.Agent() != c.addr("n01") || time.Since(released) > 100*time.Millisecond {
 				t.Errorf("after an outage of %v, the lease came from %s after %v", outage, lease.Agent(), time.Since(released))
 			}
-			h.wantLeaders("after the return", "n01")
+			c.wantLeaders("after the return", "n01")
 			_ = lease.Unlock(t.Context())
-			if sleep(time.Second); h.cluster.Node("n03").Status().Acquired+h.cluster.Node("n02").Status().Acquired != 1 {
+			if sleep(time.Second); c.nodes.Node("n03").Status().Acquired+c.nodes.Node("n02").Status().Acquired != 1 {
 				t.Error("a remote agent has acquired the lock for the standby too")
 			}
 		})
@@ -249,13 +203,13 @@ func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 }
 
 func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
-		operator := h.caller("n02", client.Config{})
-		leader := h.lock(operator, "x")
-		other := inBackground(func() *client.Lease { return h.lock(h.caller("n03", client.Config{}), "x") })
-		start := h.stop("n01")
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
+		operator := c.caller("n02", client.Config{})
+		leader := c.lockWith(operator, "x")
+		other := inBackground(func() *client.Lease { return c.lockWith(c.caller("n03", client.Config{}), "x") })
+		start := c.stopAgent("n01")
 		sleep(testTTL)
-		chosen := inBackground(func() *client.Lease { return h.lock(h.caller("n01", client.Config{}), "x") })
+		chosen := inBackground(func() *client.Lease { return c.lockWith(c.caller("n01", client.Config{}), "x") })
 		sleep(testTTL)
 		if err := operator.RequestStepDown(t.Context(), "x", leader.ID(), "ann", "n01"); err != nil {
 			t.Error(err)
@@ -269,7 +223,7 @@ func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
 		select {
 		case lease := <-chosen:
 			sleep(100 * time.Millisecond)
-			if lease.Agent() == h.addr("n01") {
+			if lease.Agent() == c.addr("n01") {
 				t.Error("the successor has moved to its local agent")
 			}
 			_ = lease.Unlock(t.Context())
@@ -294,20 +248,20 @@ func (c refusingConn) Write(text []byte) (int, error) {
 
 // Each return costs the standby its place in the queue.
 func TestStandbyBacksOffFromALocalAgentThatOnlySeemsReady(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
-		leader, process := h.lock(h.caller("n03", client.Config{}), "x"), h.net.Machine("n01").Start()
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
+		leader, process := c.lockWith(c.caller("n03", client.Config{}), "x"), c.net.Machine("n01").Start()
 		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := process.Dial(ctx, network, addr)
-			if err == nil && addr == h.addr("n01") {
+			if err == nil && addr == c.addr("n01") {
 				return refusingConn{conn}, nil
 			}
 			return conn, err
 		}
 		standby := inBackground(func() *client.Lease {
-			return h.lock(h.caller("n01", client.Config{Addr: h.addr("n01") + "," + h.addr("n02"), Dial: dial}), "x")
+			return c.lockWith(c.caller("n01", client.Config{Addr: c.addr("n01") + "," + c.addr("n02"), Dial: dial}), "x")
 		})
 		sleep(20 * time.Second)
-		table := h.agents["n02"].leases
+		table := c.agents["n02"].leases
 		table.mu.Lock()
 		returns := len(table.ended)
 		table.mu.Unlock()
@@ -319,14 +273,14 @@ func TestStandbyBacksOffFromALocalAgentThatOnlySeemsReady(t *testing.T) {
 }
 
 func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
 		for holder, want := range map[string][]string{"n01": {"n01"}, "n03": {"n03"}, "web": nil} {
-			lease := h.lock(h.caller(holder, client.Config{}), "x")
-			h.wantLeaders("with a holder on "+holder, want...)
+			lease := c.lockWith(c.caller(holder, client.Config{}), "x")
+			c.wantLeaders("with a holder on "+holder, want...)
 			for _, host := range agentHosts() {
-				h.stop(host)()
+				c.stopAgent(host)()
 				sleep(time.Second)
-				h.wantLeaders("with a holder on "+holder+", after a restart of "+host, want...)
+				c.wantLeaders("with a holder on "+holder+", after a restart of "+host, want...)
 			}
 			if err := lease.Unlock(t.Context()); err != nil {
 				t.Error(err)
@@ -336,13 +290,13 @@ func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
 }
 
 func TestLeaderCheckDoesNotKnowTheLeasesOfOtherAgents(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
-		start := h.stop("n01")
-		lease := h.lock(h.caller("n01", client.Config{}), "x")
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
+		start := c.stopAgent("n01")
+		lease := c.lockWith(c.caller("n01", client.Config{}), "x")
 		start()
 		for range 3 {
 			sleep(testTTL)
-			h.wantLeaders("with a holder on n01 whose lease is from " + lease.Agent())
+			c.wantLeaders("with a holder on n01 whose lease is from " + lease.Agent())
 		}
 		if err := lease.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -359,29 +313,29 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 		"remove reload empty half binary restart write", "half write-other write reload", "write remove restart",
 	} {
 		t.Run(steps, func(t *testing.T) {
-			onHosts(t, func(t *testing.T, h *hosts) {
+			onThreeAgents(t, func(t *testing.T, c *cluster) {
 				file := filepath.Join(t.TempDir(), "token")
 				write := func(text string) { _ = os.WriteFile(file, []byte(text), 0o600) }
 				write("# The token of the tests.\n\n" + testToken + "\n")
-				c := h.caller("web", client.Config{TokenFile: file})
-				holder := h.lock(c, "x")
+				caller := c.caller("web", client.Config{TokenFile: file})
+				holder := c.lockWith(caller, "x")
 				waiter := inBackground(func() *client.Lease {
-					lease, err := c.Lock(t.Context(), "x", client.Options{Label: "waiter", MaxWait: time.Hour})
+					lease, err := caller.Lock(t.Context(), "x", client.Options{Label: "waiter", MaxWait: time.Hour})
 					if err != nil {
 						t.Errorf("the waiter: %v", err)
 					}
 					return lease
 				})
-				latest, stopWatching := follow(t, c)
+				latest, stopWatching := follow(t, caller)
 				for step := range strings.FieldsSeq(steps) {
 					if text, ok := map[string]string{"write": next, "write-other": next + "2", "half": next[:20], "empty": "", "binary": "\x00\x00"}[step]; ok {
 						write(text)
 					}
-					h.rotate(step, file, next)
+					c.rotate(step, file, next)
 					sleep(2 * testTTL)
 				}
 				for name, call := range everyCall() {
-					if err := call(t.Context(), c); err != nil {
+					if err := call(t.Context(), caller); err != nil {
 						t.Errorf("%s: %v", name, err)
 					}
 				}
@@ -402,16 +356,16 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 }
 
 // rotate takes a step of a rotation that writes no file.
-func (h *hosts) rotate(step, file, token string) {
+func (c *cluster) rotate(step, file, token string) {
 	for _, host := range agentHosts() {
 		switch {
 		case step == "remove":
 			_ = os.Remove(file)
 		case step == "reload", step == "reload-one" && host == "n02":
-			h.agents[host].SetTokens(token)
+			c.agents[host].SetTokens(token)
 		case step == "restart":
-			h.tokens = []string{token}
-			h.stop(host)()
+			c.tokens = []string{token}
+			c.stopAgent(host)()
 			sleep(testTTL)
 		}
 	}
@@ -455,26 +409,26 @@ func wantMonitor(t *testing.T, lease *client.Lease) {
 
 func TestRevokedTokenEndsAWaitAfterFiveMinutes(t *testing.T) {
 	testsize.SkipUnlessFull(t)
-	onHosts(t, func(t *testing.T, h *hosts) {
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
 		file := filepath.Join(t.TempDir(), "token")
-		c := h.caller("web", client.Config{TokenFile: file})
-		if _, err := c.Lock(t.Context(), "x", client.Options{}); !errors.Is(err, os.ErrNotExist) {
+		caller := c.caller("web", client.Config{TokenFile: file})
+		if _, err := caller.Lock(t.Context(), "x", client.Options{}); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("without the file: got %v", err)
 		}
 		_ = os.WriteFile(file, []byte(testToken), 0o600)
-		holder := h.lock(c, "x")
-		h.rotate("restart", file, "the-next-token-of-a-test-0123456789")
-		if _, err := h.caller("web", client.Config{TokenFile: file}).Lock(t.Context(), "y", client.Options{}); status.CodeOf(err) != status.CodeUnauthorized {
+		holder := c.lockWith(caller, "x")
+		c.rotate("restart", file, "the-next-token-of-a-test-0123456789")
+		if _, err := c.caller("web", client.Config{TokenFile: file}).Lock(t.Context(), "y", client.Options{}); status.CodeOf(err) != status.CodeUnauthorized {
 			t.Errorf("a token that has never worked: got %v, want unauthorized", err)
 		}
-		if _, err := c.TryLock(t.Context(), "y", client.Options{}); !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), file) {
+		if _, err := caller.TryLock(t.Context(), "y", client.Options{}); !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), file) {
 			t.Errorf("a new lease: got %v, want ErrRotating", err)
 		}
 		if err := holder.Unlock(t.Context()); err != nil {
 			t.Errorf("the existing lease: %v", err)
 		}
 		began := time.Now()
-		if _, err := c.Lock(t.Context(), "y", client.Options{}); status.CodeOf(err) != status.CodeUnauthorized || time.Since(began).Round(time.Minute) != 5*time.Minute {
+		if _, err := caller.Lock(t.Context(), "y", client.Options{}); status.CodeOf(err) != status.CodeUnauthorized || time.Since(began).Round(time.Minute) != 5*time.Minute {
 			t.Errorf("got %v after %v, want unauthorized after 5m", err, time.Since(began))
 		}
 	})

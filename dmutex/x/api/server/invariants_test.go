@@ -44,50 +44,50 @@ func wantNothingLeft(t *testing.T, s *Server) {
 }
 
 // checkResponse checks what holds for all responses, and records the promise that one makes.
-func (s *site) checkResponse(target, body string, header http.Header, got *reply) {
+func (c *cluster) checkResponse(target, body string, header http.Header, got *reply) {
 	var request wire.RenewRequest
 	_ = json.Unmarshal([]byte(body), &request) // An invalid body gets no lease.
 	if got.ID != "" {
-		s.promises.Store(got, request.Secret+" "+got.Secret)
+		c.promises.Store(got, request.Secret+" "+got.Secret)
 	}
 	for rule, holds := range map[string]bool{
 		"it is JSON":                       header.Get("Content-Type") == "application/json" && header.Get("X-Content-Type-Options") == "nosniff",
 		"it must not be cached":            header.Get("Cache-Control") == "no-store",
 		"an error has a message":           (got.Code == "") == (got.Message == ""),
 		"only acquire reveals the secret":  got.Secret+got.ValueSecret == "" || strings.HasSuffix(target, "/acquire"),
-		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= min(got.TTLMS, s.ttl.Milliseconds())*9/11,
+		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= min(got.TTLMS, c.ttl.Milliseconds())*9/11,
 		"deadline_ns agrees with valid_ms": got.NowNS == 0 || (max(0, got.DeadlineNS-got.NowNS)/1e6*9/11-got.ValidMS)/2 == 0,
 	} {
 		if !holds {
-			s.t.Errorf("%s: the response %s breaks the rule that %s", target, got.text, rule)
+			c.t.Errorf("%s: the response %s breaks the rule that %s", target, got.text, rule)
 		}
 	}
 }
 
 // forgetPromises is called before a release, which ends the promises of its lease.
-func (s *site) forgetPromises(body string) {
+func (c *cluster) forgetPromises(body string) {
 	var request wire.ReleaseRequest
 	_ = json.Unmarshal([]byte(body), &request) // An invalid body releases nothing.
-	for got, secrets := range s.promises.Range {
+	for got, secrets := range c.promises.Range {
 		if request.Secret != "" && strings.Contains(secrets.(string), request.Secret) {
-			s.promises.Delete(got)
+			c.promises.Delete(got)
 		}
 	}
 }
 
 // checkPromises is called when the agent unlocks a lease. Unless the caller has exited, no deadline
 // that a response has promised may lie ahead.
-func (s *site) checkPromises(id string) {
-	for key := range s.promises.Range {
-		if got := key.(*reply); got.ID == id && time.Now().Before(got.deadline) && s.processes.StartTime(callerPID) != 0 {
-			s.t.Errorf("the agent unlocked %v before the deadline of %s", time.Until(got.deadline), got.text)
+func (c *cluster) checkPromises(id string) {
+	for key := range c.promises.Range {
+		if got := key.(*reply); got.ID == id && time.Now().Before(got.deadline) && c.processes.StartTime(callerPID) != 0 {
+			c.t.Errorf("the agent unlocked %v before the deadline of %s", time.Until(got.deadline), got.text)
 		}
 	}
 }
 
 // delay blocks for the time that a script has set for a method of the node.
-func (s *site) delay(ctx context.Context, method string) error {
-	if d, slow := s.delays.Load(method); slow {
+func (c *cluster) delay(ctx context.Context, method string) error {
+	if d, slow := c.delays.Load(method); slow {
 		select {
 		case <-time.After(d.(time.Duration)):
 		case <-ctx.Done():
@@ -102,51 +102,54 @@ func (s *site) delay(ctx context.Context, method string) error {
 type checkedLocks struct {
 	proxy.Target
 
-	site *site
+	cluster *cluster
 }
 
 func (n checkedLocks) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
 	held, err := n.Target.Lock(ctx, r)
-	_ = n.site.delay(context.WithoutCancel(ctx), "Lock") // The context never ends.
-	return checkedLease{held, n.site}, err
+	_ = n.cluster.delay(context.WithoutCancel(ctx), "Lock") // The context never ends.
+	return checkedLease{held, n.cluster}, err
 }
 
 func (n checkedLocks) Claim(ctx context.Context, lock, ticket string) (proxy.Lease, error) {
 	held, err := n.Target.Claim(ctx, lock, ticket)
-	return checkedLease{held, n.site}, err
+	return checkedLease{held, n.cluster}, err
 }
 
 func (n checkedLocks) AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error) {
-	if err := n.site.delay(ctx, "AwaitHolders"); err != nil {
+	if err := n.cluster.delay(ctx, "AwaitHolders"); err != nil {
 		return nil, err
 	}
 	return n.Target.AwaitHolders(ctx, lock, wait, done)
 }
 
 func (n checkedLocks) Suspend() error {
-	_ = n.site.delay(context.Background(), "Suspend") // The context never ends.
+	_ = n.cluster.delay(context.Background(), "Suspend") // The context never ends.
 	return n.Target.Suspend()
 }
 
 type checkedLease struct {
 	proxy.Lease
 
-	site *site
+	cluster *cluster
 }
 
-func (l checkedLease) Unlock() error { l.site.checkPromises(l.ID()); return l.Lease.Unlock() }
+func (l checkedLease) Unlock() error { l.cluster.checkPromises(l.ID()); return l.Lease.Unlock() }
 
-func (l checkedLease) End(e proxy.Ending) error { l.site.checkPromises(l.ID()); return l.Lease.End(e) }
+func (l checkedLease) End(e proxy.Ending) error {
+	l.cluster.checkPromises(l.ID())
+	return l.Lease.End(e)
+}
 
 func (l checkedLease) Token(ctx context.Context) (uint64, error) {
-	if err := l.site.delay(ctx, "Token"); err != nil {
+	if err := l.cluster.delay(ctx, "Token"); err != nil {
 		return 0, err
 	}
 	return l.Lease.Token(ctx)
 }
 
 func (l checkedLease) Update(ctx context.Context, f func(status.Value) status.Value) error {
-	if err := l.site.delay(ctx, "Update"); err != nil {
+	if err := l.cluster.delay(ctx, "Update"); err != nil {
 		return err
 	}
 	return l.Lease.Update(ctx, f)

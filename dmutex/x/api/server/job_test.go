@@ -24,18 +24,18 @@ func runJob(ctx context.Context, lease *client.Lease) error {
 	return lease.FinishJob(ctx, nil)
 }
 
-func (s *site) wantJob(name string, want status.JobState) status.Job {
-	s.t.Helper()
-	job, err := s.client.Job(s.t.Context(), name)
+func (c *cluster) wantJob(name string, want status.JobState) status.Job {
+	c.t.Helper()
+	job, err := c.client.Job(c.t.Context(), name)
 	if err != nil || job.State != want {
-		s.t.Errorf("job %q: got %+v and %v, want the state %q", name, job, err, want)
+		c.t.Errorf("job %q: got %+v and %v, want the state %q", name, job, err, want)
 	}
 	return job
 }
 
 func TestJobIsRecordedAcrossARestart(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		ctx, lease, request := t.Context(), s.lock(client.Options{}), beginNow()
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		ctx, lease, request := t.Context(), c.lock(client.Options{}), beginNow()
 		wantRun := func(want bool) {
 			t.Helper()
 			if response, err := lease.BeginJob(ctx, request); err != nil || response.Run != want {
@@ -43,13 +43,13 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 			}
 		}
 		wantRun(true)
-		s.stop()
-		s.start()
+		c.stop()
+		c.start()
 		wantRun(true) // A caller that has missed the response repeats its call, and has the same attempt.
-		s.wantJob("x", status.JobRunning)
-		s.stop()
+		c.wantJob("x", status.JobRunning)
+		c.stop()
 		recorded := inBackground(func() error { return lease.FinishJob(ctx, nil) })
-		s.start()
+		c.start()
 		if err := errors.Join(<-recorded, lease.FinishJob(ctx, errors.New("too late"))); err != nil {
 			t.Errorf("FinishJob during a restart: %v", err)
 		}
@@ -58,26 +58,26 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 		if _, err := lease.BeginJob(ctx, request); status.CodeOf(err) != status.CodeClocksDisagree {
 			t.Errorf("with a clock that is an hour ahead: got %v, want the code %s", err, status.CodeClocksDisagree)
 		}
-		s.wantValue("", nil)(lease.SetValue(ctx, client.Write{})) // The value is separate from the record.
-		if err := s.client.ForgetJob(ctx, "x", time.Second); !errors.Is(err, status.CodeBusy) {
+		c.wantValue("", nil)(lease.SetValue(ctx, client.Write{})) // The value is separate from the record.
+		if err := c.client.ForgetJob(ctx, "x", time.Second); !errors.Is(err, status.CodeBusy) {
 			t.Errorf("ForgetJob while the lock is held: got %v, want busy", err)
 		}
-		s.unlock(lease)
+		c.unlock(lease)
 		for prefix, want := range map[string]int{"": 1, "x": 1, "y": 0} {
-			if list, err := s.client.Jobs(ctx, prefix); err != nil || len(list.Jobs) != want {
+			if list, err := c.client.Jobs(ctx, prefix); err != nil || len(list.Jobs) != want {
 				t.Errorf("prefix %q: got %+v and %v, want %d jobs", prefix, list, err, want)
 			}
 		}
-		if job := s.wantJob("x", status.JobSucceeded); len(job.Runs) != 1 {
+		if job := c.wantJob("x", status.JobSucceeded); len(job.Runs) != 1 {
 			t.Errorf("got the runs %+v, want one", job.Runs)
 		}
-		s.wantJob("w", "")
-		if _, err := s.client.Job(ctx, ""); status.CodeOf(err) != status.CodeBadRequest {
+		c.wantJob("w", "")
+		if _, err := c.client.Job(ctx, ""); status.CodeOf(err) != status.CodeBadRequest {
 			t.Errorf("a job without a name: got %v, want the code %s", err, status.CodeBadRequest)
 		}
-		if err := s.client.ForgetJob(ctx, "x", time.Second); err != nil {
+		if err := c.client.ForgetJob(ctx, "x", time.Second); err != nil {
 			t.Error(err)
 		}
-		s.wantJob("x", "")
+		c.wantJob("x", "")
 	})
 }

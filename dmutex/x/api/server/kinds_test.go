@@ -22,62 +22,62 @@ import (
 // These tests cover semaphores, shared locks, several locks, and the health check for a leader.
 
 // hold acquires a lock on another node than the agent's.
-func (s *site) hold(node, name string, opts ...dmutex.Option) *dmutex.Lease {
-	s.t.Helper()
-	lease, err := s.cluster.Node(node).Mutex(name, opts...).Lock(s.t.Context())
+func (c *cluster) hold(node, name string, opts ...dmutex.Option) *dmutex.Lease {
+	c.t.Helper()
+	lease, err := c.nodes.Node(node).Mutex(name, opts...).Lock(c.t.Context())
 	if err != nil {
-		s.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return lease
 }
 
 // get makes a GET request without a connection, and returns the status and the body.
-func (s *site) get(target string) (int, string) {
+func (c *cluster) get(target string) (int, string) {
 	w := httptest.NewRecorder()
-	s.server.Handler().ServeHTTP(w, httptest.NewRequestWithContext(s.t.Context(), http.MethodGet, "http://localhost"+target, nil))
+	c.server.Handler().ServeHTTP(w, httptest.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://localhost"+target, nil))
 	return w.Code, w.Body.String()
 }
 
 func TestSlotsAndReadersSurviveARestart(t *testing.T) {
 	for name, opts := range map[string]client.Options{"slots": {Limit: 2}, "readers": {Shared: true, PrefetchToken: true}} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, 3, true, func(t *testing.T, s *site) {
-				first, second := s.lock(opts), s.lock(opts)
+			inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+				first, second := c.lock(opts), c.lock(opts)
 				if opts.Limit > 0 && first.Slot()*second.Slot() != 2 || opts.Shared && first.Slot() != 0 {
 					t.Errorf("got the slots %d and %d", first.Slot(), second.Slot())
 				}
-				waiter := inBackground(func() *client.Lease { return s.lock(client.Options{Limit: opts.Limit}) })
+				waiter := inBackground(func() *client.Lease { return c.lock(client.Options{Limit: opts.Limit}) })
 				sleep(time.Second)
-				s.restart()
+				c.restart()
 				sleep(3 * testTTL)
-				if code, _ := s.get("/leaderz?lock=x"); code != http.StatusServiceUnavailable || len(waiter) > 0 {
+				if code, _ := c.get("/leaderz?lock=x"); code != http.StatusServiceUnavailable || len(waiter) > 0 {
 					t.Errorf("after the restart, /leaderz has status %d, and %d waiters hold the lock", code, len(waiter))
 				}
-				s.unlock(second)
+				c.unlock(second)
 				if opts.Shared {
-					s.unlock(first)
+					c.unlock(first)
 				} else {
-					defer s.unlock(first)
+					defer c.unlock(first)
 				}
 				next := <-waiter
 				if next.Slot() != second.Slot() {
 					t.Errorf("the waiter has slot %d, want %d", next.Slot(), second.Slot())
 				}
-				s.unlock(next)
+				c.unlock(next)
 			})
 		})
 	}
 }
 
 func TestCallsThatNeedAnExclusiveLeaseAreRefused(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		for _, body := range []string{
 			`{"limit":-1}`, `{"limit":257}`, `{"limit":2,"shared":true}`, `{"shared":true,"token":true}`, `{"shared":true,"token_wait_ms":9}`,
 		} {
-			s.want("400 bad_request", "x/acquire", body)
+			c.want("400 bad_request", "x/acquire", body)
 		}
 		for _, opts := range []client.Options{{Limit: 1}, {Limit: 3}, {Shared: true}} {
-			lease := s.lock(opts)
+			lease := c.lock(opts)
 			_, readErr := lease.Value(t.Context())
 			_, writeErr := lease.SetValue(t.Context(), client.Write{Data: []byte("1")})
 			_, dueErr := lease.BeginJob(t.Context(), beginNow())
@@ -90,22 +90,22 @@ func TestCallsThatNeedAnExclusiveLeaseAreRefused(t *testing.T) {
 			if token, err := lease.Token(t.Context()); (status.CodeOf(err) == status.CodeBadRequest) != opts.Shared || (token == 0) != opts.Shared {
 				t.Errorf("%+v: got the token %d and %v", opts, token, err)
 			}
-			s.unlock(lease)
+			c.unlock(lease)
 		}
 	})
 }
 
 func TestWarningAboutAnotherLimitArrivesBeforeThePollEnds(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		holder, warning := s.lock(client.Options{Limit: 1}), ""
-		other := s.lock(client.Options{Limit: 2})
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		holder, warning := c.lock(client.Options{Limit: 1}), ""
+		other := c.lock(client.Options{Limit: 2})
 		waiter := inBackground(func() *client.Lease {
-			return s.lock(client.Options{Limit: 2, OnWaiting: func(w *status.Error) { warning = w.Warning }})
+			return c.lock(client.Options{Limit: 2, OnWaiting: func(w *status.Error) { warning = w.Warning }})
 		})
 		sleep(testTTL / 10)
-		s.unlock(holder)
-		s.unlock(<-waiter)
-		s.unlock(other)
+		c.unlock(holder)
+		c.unlock(<-waiter)
+		c.unlock(other)
 		if !strings.Contains(warning, "limit") {
 			t.Errorf("got the warning %q", warning)
 		}
@@ -113,43 +113,43 @@ func TestWarningAboutAnotherLimitArrivesBeforeThePollEnds(t *testing.T) {
 }
 
 func TestOnlyTheAgentOfAValidExclusiveLeaseIsTheLeader(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		want := func(want int, when string) {
 			t.Helper()
-			s.server.SetTokens(testToken)
-			defer s.server.SetTokens()
-			if code, body := s.get("/leaderz?lock=x"); code != want || strings.Contains(body, "n0") {
+			c.server.SetTokens(testToken)
+			defer c.server.SetTokens()
+			if code, body := c.get("/leaderz?lock=x"); code != want || strings.Contains(body, "n0") {
 				t.Errorf("%s: got %d %s, want %d and no names", when, code, body, want)
 			}
 		}
-		elsewhere := s.hold("n02", "x")
-		waiter := inBackground(func() *client.Lease { return s.lock(client.Options{}) })
+		elsewhere := c.hold("n02", "x")
+		waiter := inBackground(func() *client.Lease { return c.lock(client.Options{}) })
 		want(503, "while another node holds the lock")
 		_ = elsewhere.Unlock()
 		lease := <-waiter
 		want(200, "while the lock is held")
-		s.restart()
+		c.restart()
 		want(200, "after a restart")
-		s.unlock(lease)
+		c.unlock(lease)
 		want(503, "after the release")
 		for _, opts := range []client.Options{{Limit: 1}, {Shared: true}} {
-			lease = s.lock(opts)
+			lease = c.lock(opts)
 			want(503, fmt.Sprintf("with %+v", opts))
-			s.unlock(lease)
+			c.unlock(lease)
 		}
-		s.lock(client.Options{})
-		s.cluster.Links().Isolate("n01")
-		s.rival("n02")
+		c.lock(client.Options{})
+		c.nodes.Links().Isolate("n01")
+		c.rival("n02")
 		want(503, "when another node has acquired the lock after a partition")
 	})
 }
 
 func TestProbesAcceptTheDefaultRequestOfHAProxy(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetTokens(testToken)
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		s.server.SetTokens(testToken)
 		for target, want := range map[string]int{"/leaderz?lock=x": 503, "/leaderz": 400, "/readyz": 200, "/healthz": 200, "/v1/status": 403} {
 			for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
-				if code, body := w.raw(method + " " + target + " HTTP/1.0\r\n\r\n"); code != want {
+				if code, body := s.listener.raw(method + " " + target + " HTTP/1.0\r\n\r\n"); code != want {
 					t.Errorf("%s %s: got %d %s, want %d", method, target, code, body, want)
 				}
 			}
@@ -157,63 +157,63 @@ func TestProbesAcceptTheDefaultRequestOfHAProxy(t *testing.T) {
 	})
 }
 
-func (s *site) lockAll(locks map[string]client.Options) <-chan client.Leases {
+func (c *cluster) lockAll(locks map[string]client.Options) <-chan client.Leases {
 	return inBackground(func() client.Leases {
-		leases, err := s.client.LockAll(s.t.Context(), locks)
+		leases, err := c.client.LockAll(c.t.Context(), locks)
 		if err != nil {
-			s.t.Errorf("LockAll: %v", err)
+			c.t.Errorf("LockAll: %v", err)
 		}
 		return leases
 	})
 }
 
-func (s *site) force(name string) {
-	s.t.Helper()
-	lock, _ := s.client.InspectLock(s.t.Context(), name)
-	if _, err := s.client.ForceUnlock(s.t.Context(), name, lock.Holders[0].LeaseID, "ann"); err != nil {
-		s.t.Error(err)
+func (c *cluster) force(name string) {
+	c.t.Helper()
+	lock, _ := c.client.InspectLock(c.t.Context(), name)
+	if _, err := c.client.ForceUnlock(c.t.Context(), name, lock.Holders[0].LeaseID, "ann"); err != nil {
+		c.t.Error(err)
 	}
 	sleep(testTTL / 10)
 }
 
 func TestLockAllBeginsAgainIfAnEarlierLockIsLost(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		blocker := s.hold("n02", "y")
-		result := s.lockAll(map[string]client.Options{"z": {}, "y": {Shared: true}, "x": {}})
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		blocker := c.hold("n02", "y")
+		result := c.lockAll(map[string]client.Options{"z": {}, "y": {Shared: true}, "x": {}})
 		sleep(2 * testTTL)
-		s.wantHeld(true, "during the wait for y")
-		if lock, _ := s.client.InspectLock(t.Context(), "z"); len(lock.Holders) > 0 {
+		c.wantHeld(true, "during the wait for y")
+		if lock, _ := c.client.InspectLock(t.Context(), "z"); len(lock.Holders) > 0 {
 			t.Error("z was acquired before y")
 		}
-		s.force("x")
-		s.wantHeld(true, "after x was forced during the wait for y")
+		c.force("x")
+		c.wantHeld(true, "after x was forced during the wait for y")
 		_ = blocker.Unlock()
 		leases := <-result
 		ctx := leases.Context()
 		if ctx.Err() != nil || len(leases) != 3 {
 			t.Fatalf("got %d leases and %v", len(leases), context.Cause(ctx))
 		}
-		s.force("z")
+		c.force("z")
 		if !errors.Is(context.Cause(ctx), status.CodeLost) || !errors.Is(leases.Unlock(t.Context()), status.CodeLost) {
 			t.Errorf("got the cause %v, want a loss from the context and from Unlock", context.Cause(ctx))
 		}
-		s.wantHeld(false, "after Unlock")
+		c.wantHeld(false, "after Unlock")
 	})
 }
 
 // The context of a supervised lease does not end if a crashed agent forgets that lease.
 func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		blocker, opts := s.hold("n02", "y"), client.Options{Process: wire.Process{PID: callerPID, Start: callerPID}}
-		result := s.lockAll(map[string]client.Options{"x": opts, "y": opts})
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		blocker, opts := c.hold("n02", "y"), client.Options{Process: wire.Process{PID: callerPID, Start: callerPID}}
+		result := c.lockAll(map[string]client.Options{"x": opts, "y": opts})
 		sleep(time.Second)
-		_ = s.server.http.Close()
-		s.cluster.Kill("n01")
-		s.start()
+		_ = c.server.http.Close()
+		c.nodes.Kill("n01")
+		c.start()
 		sleep(3 * testTTL)
 		_ = blocker.Unlock()
 		leases := <-result
-		s.wantHeld(true, "after LockAll")
+		c.wantHeld(true, "after LockAll")
 		if err := leases.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -221,28 +221,28 @@ func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
 }
 
 func TestFailedLockAllHoldsNothingAndWaitsOnlyOnce(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		first, blocker := s.hold("n02", "x"), s.hold("n02", "y")
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		first, blocker := c.hold("n02", "x"), c.hold("n02", "y")
 		defer func() { _ = blocker.Unlock() }()
 		time.AfterFunc(4*time.Second, func() { _ = first.Unlock() })
 		began, opts := time.Now(), client.Options{MaxWait: 5 * time.Second}
-		for _, lock := range []func(context.Context, map[string]client.Options) (client.Leases, error){s.client.LockAll, s.client.TryLockAll} {
+		for _, lock := range []func(context.Context, map[string]client.Options) (client.Leases, error){c.client.LockAll, c.client.TryLockAll} {
 			if _, err := lock(t.Context(), map[string]client.Options{"x": opts, "y": opts}); !errors.Is(err, status.CodeBusy) || time.Since(began) > 6*time.Second {
 				t.Errorf("got %v after %v, want busy after 5s", err, time.Since(began))
 			}
-			s.wantHeld(false, "after the failure")
+			c.wantHeld(false, "after the failure")
 		}
 	})
 }
 
 func TestLockAllDoesNotDelayAnAgentThatDrains(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		blocker := s.hold("n02", "y")
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		blocker := c.hold("n02", "y")
 		defer func() { _ = blocker.Unlock() }()
-		go func() { _, _ = s.client.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}) }()
+		go func() { _, _ = c.client.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}) }()
 		sleep(time.Second)
 		began := time.Now()
-		if s.stop(); time.Since(began) > testTTL {
+		if c.stop(); time.Since(began) > testTTL {
 			t.Errorf("the agent stopped after %v", time.Since(began))
 		}
 	})
@@ -251,8 +251,8 @@ func TestLockAllDoesNotDelayAnAgentThatDrains(t *testing.T) {
 // "dmutex lock" makes the same calls as the client here.
 func TestTokenTakesNoRoundTripOfItsOwn(t *testing.T) {
 	const roundTrip = 20 * time.Millisecond
-	atSite(t, 5, true, func(t *testing.T, s *site) {
-		s.cluster.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
+	inCluster(t, clusterOptions{members: 5, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		takes := func(roundTrips time.Duration, what string, f func()) {
 			t.Helper()
 			sleep(2 * testTTL)
@@ -263,14 +263,14 @@ func TestTokenTakesNoRoundTripOfItsOwn(t *testing.T) {
 		}
 		for i, body := range []string{`"token":true`, `"token":true,"wait_ms":1000`, `"token_wait_ms":500`, `"token":true,"brief":true`} {
 			takes(1, body, func() {
-				if s.want("200", fmt.Sprint(i, "/acquire"), "{"+body+"}").Token == 0 {
+				if c.want("200", fmt.Sprint(i, "/acquire"), "{"+body+"}").Token == 0 {
 					t.Errorf("%s: the response has no token", body)
 				}
 			})
 		}
 		mutex, slot := client.Options{PrefetchToken: true}, client.Options{PrefetchToken: true, Limit: 3}
 		for _, locks := range []map[string]client.Options{{"a": mutex}, {"s": slot}, {"a": mutex, "b": mutex}} {
-			for _, lock := range []func(context.Context, map[string]client.Options) (client.Leases, error){s.client.LockAll, s.client.TryLockAll} {
+			for _, lock := range []func(context.Context, map[string]client.Options) (client.Leases, error){c.client.LockAll, c.client.TryLockAll} {
 				takes(time.Duration(len(locks)), fmt.Sprint(slices.Collect(maps.Keys(locks))), func() {
 					leases, err := lock(t.Context(), locks)
 					for _, lease := range leases {

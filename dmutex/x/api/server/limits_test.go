@@ -22,22 +22,22 @@ import (
 )
 
 // withConns runs f with a server that allows 12 connections, 8 of them for blocking calls.
-func withConns(t *testing.T, f func(t *testing.T, s *site)) {
+func withConns(t *testing.T, f func(t *testing.T, c *cluster)) {
 	t.Helper()
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		synctest.Wait()
-		s.server.cfg.MaxConns = func() int { return 12 }
-		f(t, s)
+		c.server.cfg.MaxConns = func() int { return 12 }
+		f(t, c)
 	})
 }
 
 // wantStatusQuickly checks that a new connection is served within a second.
-func (s *site) wantStatusQuickly() {
-	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+func (c *cluster) wantStatusQuickly() {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 	defer cancel()
-	if _, err := s.client.Status(ctx); err != nil {
-		s.t.Error(err)
+	if _, err := c.client.Status(ctx); err != nil {
+		c.t.Error(err)
 	}
 }
 
@@ -48,10 +48,10 @@ func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) 
 		"waiting":    post("x/acquire", `{"wait_ms":60000}`),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withConns(t, func(t *testing.T, s *site) {
-				holder := s.lock(client.Options{})
+			withConns(t, func(t *testing.T, c *cluster) {
+				holder := c.lock(client.Options{})
 				for range 36 {
-					conn, err := s.dial(t.Context(), "", "")
+					conn, err := c.dial(t.Context(), "", "")
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -61,48 +61,48 @@ func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) 
 						_, _ = io.Copy(io.Discard, conn)
 					}()
 				}
-				s.wantStatusQuickly()
+				c.wantStatusQuickly()
 				sleep(2 * testTTL)
-				s.unlock(holder)
+				c.unlock(holder)
 			})
 		})
 	}
 }
 
 func TestHolderDoesNotQueueBehindNewConnections(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
-		holder := s.lock(client.Options{})
+	withConns(t, func(t *testing.T, c *cluster) {
+		holder := c.lock(client.Options{})
 		var flood sync.WaitGroup
 		for range 300 { // The server needs more than two TTLs to accept and evict these.
 			flood.Go(func() {
-				if conn, err := s.dial(t.Context(), "", ""); err == nil {
+				if conn, err := c.dial(t.Context(), "", ""); err == nil {
 					_, _ = io.Copy(io.Discard, conn)
 				}
 			})
 		}
 		flood.Wait()
-		s.unlock(holder)
+		c.unlock(holder)
 	})
 }
 
 func TestHoldersAndWaitersAreLimited(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		synctest.Wait()
-		s.server.cfg.MaxLeases = 2
-		first := s.want("200", "x/acquire", "")
-		waiter := s.waiter(t.Context())
-		s.want("503 overloaded", "y/acquire", "")
-		s.want("200", "x/release", first.body())
+		c.server.cfg.MaxLeases = 2
+		first := c.want("200", "x/acquire", "")
+		waiter := c.waiter(t.Context())
+		c.want("503 overloaded", "y/acquire", "")
+		c.want("200", "x/release", first.body())
 		<-waiter
-		s.want("200", "y/acquire", "")
+		c.want("200", "y/acquire", "")
 	})
 }
 
 func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
+	withConns(t, func(t *testing.T, c *cluster) {
 		done := make(chan struct{})
 		for range 12 {
-			busy := &http.Client{Transport: &http.Transport{DialContext: s.dial}}
+			busy := &http.Client{Transport: &http.Transport{DialContext: c.dial}}
 			go func() {
 				defer func() { done <- struct{}{} }()
 				defer busy.CloseIdleConnections()
@@ -116,7 +116,7 @@ func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
 			}()
 		}
 		sleep(time.Second / 2)
-		s.wantStatusQuickly()
+		c.wantStatusQuickly()
 		for range 12 {
 			<-done
 		}

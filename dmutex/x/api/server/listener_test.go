@@ -148,18 +148,18 @@ func TestMemoryBeforeAuthenticationIsBounded(t *testing.T) {
 		"any path":       "OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 0, func(t *testing.T, w *world) {
-				w.server.SetTokens(testToken)
+			withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+				s.server.SetTokens(testToken)
 				before := memoryInUse()
-				open := occupy(t, func() (net.Conn, error) { return w.listener.dial(t.Context(), "", "") }, maxAnonymous+200, text)
-				w.sleep(burstPatience + time.Second)
+				open := occupy(t, func() (net.Conn, error) { return s.listener.dial(t.Context(), "", "") }, maxAnonymous+200, text)
+				sleep(burstPatience + time.Second)
 				if grown := memoryInUse() - before; open.Load() > maxAnonymous || grown > memoryBound {
 					t.Errorf("%d connections are open, and use %d MiB", open.Load(), grown>>20)
 				}
-				if code, _ := w.raw(get("/v1/status", "Authorization: Bearer "+testToken)); code != 200 {
+				if code, _ := s.listener.raw(get("/v1/status", "Authorization: Bearer "+testToken)); code != 200 {
 					t.Errorf("a caller with a token got status %d", code)
 				}
-				w.sleep(idleTimeout + bodyTimeout)
+				sleep(idleTimeout + bodyTimeout)
 				if open.Load() != 0 {
 					t.Errorf("%d connections remain", open.Load())
 				}
@@ -208,15 +208,15 @@ func TestBurstOfSlowCallersIsServed(t *testing.T) {
 	const callers = 2 * maxAnonymous
 	request := get("/v1/status", "Authorization: Bearer "+testToken)
 	for _, busy := range []time.Duration{0, 2 * burstPatience} {
-		inWorld(t, 0, func(t *testing.T, w *world) {
-			w.server.SetTokens(testToken)
-			for turns := w.server.http.limiter.turns; len(turns) < cap(turns); {
+		withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+			s.server.SetTokens(testToken)
+			for turns := s.server.http.limiter.turns; len(turns) < cap(turns); {
 				turns <- struct{}{}
 				time.AfterFunc(busy+time.Millisecond, func() { <-turns })
 			}
 			var served atomic.Int64
 			for i := range callers {
-				conn, err := w.listener.dial(t.Context(), "", "")
+				conn, err := s.listener.dial(t.Context(), "", "")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -231,7 +231,7 @@ func TestBurstOfSlowCallersIsServed(t *testing.T) {
 				}()
 				synctest.Wait() // The backlog is limited.
 			}
-			if w.sleep(headerTimeout); served.Load() != callers {
+			if sleep(headerTimeout); served.Load() != callers {
 				t.Errorf("busy for %v: %d of %d callers were served", busy, served.Load(), callers)
 			}
 		})

@@ -52,30 +52,30 @@ func (l *fakeSocket) as(uid int) dialFunc {
 	}
 }
 
-// addSocket serves a socket beside the site's port. The function listenPort may be nil.
-func (s *site) addSocket(listenPort func() (net.Listener, error)) *fakeSocket {
-	s.server.cfg.History = func() wire.History { return wire.History{} }
-	s.server.cfg.Metrics = http.RedirectHandler("/", http.StatusFound)
-	socket := &fakeSocket{testListener: s.listen("n01", apiPort+1)}
+// addSocket serves a socket beside the agent's port. The function listenPort may be nil.
+func (c *cluster) addSocket(listenPort func() (net.Listener, error)) *fakeSocket {
+	c.server.cfg.History = func() wire.History { return wire.History{} }
+	c.server.cfg.Metrics = http.RedirectHandler("/", http.StatusFound)
+	socket := &fakeSocket{testListener: c.listen("n01", apiPort+1)}
 	listeners := &Listeners{Socket: socket, listenPort: listenPort}
 	if listenPort != nil {
 		listeners.endpoints.Port = access.DefaultPort
 	}
-	go func() { _ = s.server.ServeAll(listeners) }()
+	go func() { _ = c.server.ServeAll(listeners) }()
 	sleep(time.Millisecond)
 	return socket
 }
 
 // admits reports whether a request for a route passes the authorization.
-func (s *site) admits(dial dialFunc, to route, header ...string) bool {
-	s.t.Helper()
+func (c *cluster) admits(dial dialFunc, to route, header ...string) bool {
+	c.t.Helper()
 	r, _ := http.NewRequest(to.method, "http://localhost"+strings.Replace(to.path, "{name}", "x", 1), nil)
 	for pair := range slices.Chunk(header, 2) {
 		r.Header.Set(pair[0], pair[1])
 	}
 	response, err := (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
-		s.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	defer response.Body.Close()
 	_, _ = io.Copy(io.Discard, response.Body)
@@ -88,12 +88,12 @@ func TestPortBesideASocketOnlyShowsTheStatus(t *testing.T) {
 		"GET /", "GET /ui", "GET /healthz", "GET /readyz", "GET /leaderz", "GET /metrics",
 		"GET /v1/cluster", "GET /v1/status", "GET /v1/jobs", "GET /v1/events",
 	}
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.addSocket(nil)
-		for _, to := range s.server.routes {
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.addSocket(nil)
+		for _, to := range c.server.routes {
 			for _, header := range [][]string{nil, {wire.ValueSecretHeader, "x"}, {"Authorization", "Bearer " + testToken}} {
 				request := to.method + " " + to.path
-				if got := s.admits(s.dial, to, header...); got != slices.Contains(open, request) {
+				if got := c.admits(c.dial, to, header...); got != slices.Contains(open, request) {
 					t.Errorf("%s with the header %q: admitted is %v", request, header, got)
 				}
 			}
@@ -103,8 +103,8 @@ func TestPortBesideASocketOnlyShowsTheStatus(t *testing.T) {
 
 func TestRolesOnTheSocket(t *testing.T) {
 	reader := tokensOf("", "1")[0]
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		socket := s.addSocket(nil)
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		socket := c.addSocket(nil)
 		for _, test := range []struct {
 			listed []string
 			uid    int
@@ -121,9 +121,9 @@ func TestRolesOnTheSocket(t *testing.T) {
 			{[]string{reader}, memberUID, nil, access.RoleNone},
 			{[]string{reader}, memberUID, []string{"Authorization", "Bearer " + reader}, access.RoleRead},
 		} {
-			s.server.SetTokens(test.listed...)
-			for _, to := range s.server.routes {
-				if got := s.admits(socket.as(test.uid), to, test.header...); got != (to.role <= test.want) {
+			c.server.SetTokens(test.listed...)
+			for _, to := range c.server.routes {
+				if got := c.admits(socket.as(test.uid), to, test.header...); got != (to.role <= test.want) {
 					t.Errorf("%+v, %s %s: admitted is %v", test, to.method, to.path, got)
 				}
 			}
@@ -133,8 +133,8 @@ func TestRolesOnTheSocket(t *testing.T) {
 }
 
 func TestLogNamesTheUserOnTheSocket(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		socket := s.addSocket(nil)
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		socket := c.addSocket(nil)
 		member, root := client.New(client.Config{Dial: socket.as(memberUID)}), client.New(client.Config{Dial: socket.as(0)})
 		defer member.Close()
 		defer root.Close()
@@ -151,7 +151,7 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 			t.Fatal(err)
 		}
 		for message, uid := range map[string]int{"has begun": memberUID, "the job succeeded": memberUID, "is due again": memberUID, "forced unlock": 0} {
-			if !slices.ContainsFunc(s.log.AllEntries(), func(e *logrus.Entry) bool {
+			if !slices.ContainsFunc(c.log.AllEntries(), func(e *logrus.Entry) bool {
 				return strings.Contains(e.Message, message) && e.Data[logging.UIDKey] == fmt.Sprint(uid)
 			}) {
 				t.Errorf("no line has %q and the user %d", message, uid)
@@ -161,9 +161,9 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 }
 
 func TestPortIsOpenedOnceItIsFree(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		port, free := s.listen("n01", apiPort+2), time.Now().Add(time.Minute)
-		s.addSocket(func() (net.Listener, error) {
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		port, free := c.listen("n01", apiPort+2), time.Now().Add(time.Minute)
+		c.addSocket(func() (net.Listener, error) {
 			if time.Now().Before(free) {
 				return nil, syscall.EADDRINUSE
 			}
@@ -171,12 +171,12 @@ func TestPortIsOpenedOnceItIsFree(t *testing.T) {
 		})
 		for _, want := range []bool{true, false} {
 			sleep(59 * time.Second)
-			warnings := s.cluster.Node("n01").Status().Warnings
+			warnings := c.nodes.Node("n01").Status().Warnings
 			if got := slices.ContainsFunc(warnings, func(p status.Problem) bool { return p.Code == problem.PortTaken }); got != want {
 				t.Errorf("the warnings are %v, want %s: %v", warnings, problem.PortTaken, want)
 			}
 		}
-		if !s.admits(port.dial, route{method: http.MethodGet, path: "/v1/status"}) {
+		if !c.admits(port.dial, route{method: http.MethodGet, path: "/v1/status"}) {
 			t.Error("the port does not show the status")
 		}
 	})
@@ -184,10 +184,10 @@ func TestPortIsOpenedOnceItIsFree(t *testing.T) {
 
 func TestFloodOfThePortDoesNotDelayTheSocket(t *testing.T) {
 	for _, request := range []string{"", "GET /v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
-		atSite(t, 1, true, func(t *testing.T, s *site) {
-			socket := s.addSocket(nil)
+		inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+			socket := c.addSocket(nil)
 			for range maxAnonymous + 100 {
-				conn, err := s.dial(t.Context(), "tcp", "")
+				conn, err := c.dial(t.Context(), "tcp", "")
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -16,10 +16,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 )
 
-// monitored is the monitoring listener of a site.
+// monitored is the monitoring listener of an agent.
 type monitored struct {
-	world
-
+	listener  *testListener
 	collected atomic.Int64 // How often the metrics were collected.
 	slow      atomic.Bool  // Clients do not read the metrics, so writing them times out.
 }
@@ -46,20 +45,20 @@ func (c slowConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
-func withMonitoring(t *testing.T, f func(t *testing.T, s *site, m *monitored)) {
+func withMonitoring(t *testing.T, f func(t *testing.T, c *cluster, m *monitored)) {
 	t.Helper()
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		synctest.Wait()
 		m := &monitored{}
-		m.rig, m.listener = s.rig, s.listen("n01", apiPort+10)
-		s.server.cfg.MaxConns = func() int { return 64 }
-		s.server.cfg.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		m.listener = c.listen("n01", apiPort+10)
+		c.server.cfg.MaxConns = func() int { return 64 }
+		c.server.cfg.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			m.collected.Add(1)
 			_, _ = w.Write(bytes.Repeat([]byte("dmutex_leases 1\n"), 1000))
 		})
 		served := make(chan error, 1)
-		go func() { served <- s.server.ServeMonitoring(m) }()
-		f(t, s, m)
+		go func() { served <- c.server.ServeMonitoring(m) }()
+		f(t, c, m)
 		_ = m.listener.Close()
 		if err := <-served; err != nil {
 			t.Errorf("ServeMonitoring: %v", err)
@@ -68,11 +67,11 @@ func withMonitoring(t *testing.T, f func(t *testing.T, s *site, m *monitored)) {
 }
 
 func TestMonitoringServesOnlyFourPaths(t *testing.T) {
-	withMonitoring(t, func(t *testing.T, s *site, m *monitored) {
-		holder := s.lock(client.Options{})
+	withMonitoring(t, func(t *testing.T, c *cluster, m *monitored) {
+		holder := c.lock(client.Options{})
 		for _, tokens := range [][]string{{testToken}, nil} {
-			s.server.SetTokens(tokens...)
-			for _, to := range s.server.routes {
+			c.server.SetTokens(tokens...)
+			for _, to := range c.server.routes {
 				path := strings.Replace(to.path, "{name}", "x", 1)
 				for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
 					want := http.StatusNotFound
@@ -81,7 +80,7 @@ func TestMonitoringServesOnlyFourPaths(t *testing.T) {
 					}
 					for _, header := range []string{"Accept: */*", "Authorization: Bearer " + testToken} {
 						request := method + " " + path + "?lock=x HTTP/1.1\r\nHost: h1.example.net:7990\r\n" + header + "\r\n\r\n"
-						if code, body := m.raw(request); code != want {
+						if code, body := m.listener.raw(request); code != want {
 							t.Errorf("%s %s: status %d, want %d: %.100s", method, path, code, want, body)
 						}
 					}
@@ -96,11 +95,11 @@ func TestMonitoringServesOnlyFourPaths(t *testing.T) {
 			get("/healthz/../v1/status"):                       404,
 			get("/healthz", "X: "+strings.Repeat("x", 32<<10)): 431,
 		} {
-			if code, _ := m.raw(request); code != want {
+			if code, _ := m.listener.raw(request); code != want {
 				t.Errorf("%.50q: status %d, want %d", request, code, want)
 			}
 		}
-		s.unlock(holder)
+		c.unlock(holder)
 	})
 }
 
@@ -114,11 +113,11 @@ func TestFloodsOnMonitoringDisturbNeitherTheAPINorHealthChecks(t *testing.T) {
 		"unread metrics":    get("/metrics"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withMonitoring(t, func(t *testing.T, s *site, m *monitored) {
-				holder := s.lock(client.Options{})
+			withMonitoring(t, func(t *testing.T, c *cluster, m *monitored) {
+				holder := c.lock(client.Options{})
 				m.slow.Store(true)
 				var flood sync.WaitGroup
-				for range 3 * s.server.monitoringConns() {
+				for range 3 * c.server.monitoringConns() {
 					flood.Go(func() {
 						conn, err := m.listener.dial(t.Context(), "", "")
 						if err != nil {
@@ -131,21 +130,21 @@ func TestFloodsOnMonitoringDisturbNeitherTheAPINorHealthChecks(t *testing.T) {
 					})
 				}
 				sleep(idleGrace / 2)
-				s.wantStatusQuickly()
+				c.wantStatusQuickly()
 				began := time.Now()
-				if code, _ := m.raw(get("/leaderz?lock=x")); code != http.StatusOK || time.Since(began) > 2*time.Second {
+				if code, _ := m.listener.raw(get("/leaderz?lock=x")); code != http.StatusOK || time.Since(began) > 2*time.Second {
 					t.Errorf("/leaderz has status %d after %v", code, time.Since(began))
 				}
 				flood.Wait()
-				s.unlock(holder)
+				c.unlock(holder)
 			})
 		})
 	}
 }
 
 func TestMonitoringLimitsItsConnections(t *testing.T) {
-	withMonitoring(t, func(t *testing.T, s *site, m *monitored) {
-		for range s.server.monitoringConns() {
+	withMonitoring(t, func(t *testing.T, c *cluster, m *monitored) {
+		for range c.server.monitoringConns() {
 			conn, err := m.listener.dial(t.Context(), "", "")
 			if err != nil {
 				t.Fatal(err)
@@ -153,7 +152,7 @@ func TestMonitoringLimitsItsConnections(t *testing.T) {
 			defer conn.Close()
 		}
 		began := time.Now()
-		if m.raw(get("/healthz")); time.Since(began) < idleGrace/2 {
+		if m.listener.raw(get("/healthz")); time.Since(began) < idleGrace/2 {
 			t.Error("a connection beyond the limit was served before another one had ended")
 		}
 	})
@@ -161,7 +160,7 @@ func TestMonitoringLimitsItsConnections(t *testing.T) {
 
 // A client could otherwise occupy its connection with requests whose responses it never reads.
 func TestMonitoringServesOneRequestOnEachConnection(t *testing.T) {
-	withMonitoring(t, func(t *testing.T, _ *site, m *monitored) {
+	withMonitoring(t, func(t *testing.T, _ *cluster, m *monitored) {
 		conn, err := m.listener.dial(t.Context(), "", "")
 		if err != nil {
 			t.Fatal(err)
@@ -175,10 +174,10 @@ func TestMonitoringServesOneRequestOnEachConnection(t *testing.T) {
 }
 
 func TestMonitoringCollectsOnceASecond(t *testing.T) {
-	withMonitoring(t, func(t *testing.T, _ *site, m *monitored) {
+	withMonitoring(t, func(t *testing.T, _ *cluster, m *monitored) {
 		began := time.Now()
 		for time.Since(began) < 5*metricsAge/2 {
-			m.raw(get("/metrics"))
+			m.listener.raw(get("/metrics"))
 			sleep(metricsAge / 10)
 		}
 		if got := m.collected.Load(); got != 3 {

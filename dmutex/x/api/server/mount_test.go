@@ -38,17 +38,17 @@ func TestMountedServerAlwaysNeedsAToken(t *testing.T) {
 	methods := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "get"}
 	local := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 80})
 	for _, tokens := range [][]string{nil, {testToken}} {
-		atSite(t, 1, false, func(t *testing.T, s *site) {
-			s.server.SetTokens(tokens...)
+		inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+			c.server.SetTokens(tokens...)
 			try := func(method, target string, header http.Header) (code int, path string) {
 				r := httptest.NewRequestWithContext(context.WithoutCancel(local), method, "http://localhost"+target, nil)
 				r.RemoteAddr = "127.0.0.1:1"
 				r.Header = header
 				w := httptest.NewRecorder()
-				s.server.ServeMounted(w, r)
+				c.server.ServeMounted(w, r)
 				return w.Code, r.URL.Path
 			}
-			for _, to := range s.server.routes {
+			for _, to := range c.server.routes {
 				for _, target := range spellings(to.path) {
 					for _, method := range methods {
 						for _, header := range anonymousHeaders {

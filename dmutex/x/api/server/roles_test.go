@@ -67,20 +67,20 @@ func tokensOf(prefix, secret string) (tokens []string) {
 }
 
 // send makes a request, which is a method and a target, and returns the status and the body.
-func (s *site) send(token, request, body string, header ...string) (int, string) {
-	s.t.Helper()
+func (c *cluster) send(token, request, body string, header ...string) (int, string) {
+	c.t.Helper()
 	method, target, _ := strings.Cut(request, " ")
-	r, err := http.NewRequestWithContext(s.t.Context(), method, "http://localhost"+target, strings.NewReader(body))
+	r, err := http.NewRequestWithContext(c.t.Context(), method, "http://localhost"+target, strings.NewReader(body))
 	if err != nil {
-		s.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	r.Header.Set("Authorization", "Bearer "+token)
 	for pair := range slices.Chunk(header, 2) {
 		r.Header.Set(pair[0], pair[1])
 	}
-	response, err := (&http.Transport{DialContext: s.dial, DisableKeepAlives: true}).RoundTrip(r)
+	response, err := (&http.Transport{DialContext: c.dial, DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
-		s.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	defer response.Body.Close()
 	text, _ := io.ReadAll(response.Body)
@@ -89,12 +89,12 @@ func (s *site) send(token, request, body string, header ...string) (int, string)
 
 // access returns the characters of [permissions] for the given tokens. It checks that a refusal
 // names a role, and acquires nothing.
-func (s *site) access(request, name string, tokens ...string) (got string) {
-	s.t.Helper()
+func (c *cluster) access(request, name string, tokens ...string) (got string) {
+	c.t.Helper()
 	body := map[bool]string{true: `{"data":"YQ=="}`}[strings.HasPrefix(request, "PUT")]
 	for _, token := range tokens {
-		acquired := s.cluster.Node("n01").Status().Acquired
-		code, text := s.send(token, strings.ReplaceAll(request, "{name}", url.QueryEscape(name)), body)
+		acquired := c.nodes.Node("n01").Status().Acquired
+		code, text := c.send(token, strings.ReplaceAll(request, "{name}", url.QueryEscape(name)), body)
 		var failure status.Error
 		_ = json.Unmarshal([]byte(text), &failure) // Not every response is an error.
 		switch {
@@ -108,23 +108,23 @@ func (s *site) access(request, name string, tokens ...string) (got string) {
 			got += "Y"
 			continue
 		}
-		if s.cluster.Node("n01").Status().Acquired != acquired {
-			s.t.Errorf("%s was refused, but has acquired a lock", request)
+		if c.nodes.Node("n01").Status().Acquired != acquired {
+			c.t.Errorf("%s was refused, but has acquired a lock", request)
 		}
 	}
 	return got
 }
 
 func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.server.cfg.History, s.server.cfg.Metrics = func() wire.History { return wire.History{} }, http.RedirectHandler("/", http.StatusFound)
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.server.cfg.History, c.server.cfg.Metrics = func() wire.History { return wire.History{} }, http.RedirectHandler("/", http.StatusFound)
 		global, limited, replaced := tokensOf("", "1"), tokensOf("billing/", "2"), tokensOf("billing/", "3")
-		s.server.SetTokens(replaced...)
-		s.server.SetTokens(slices.Concat(global, limited)...)
+		c.server.SetTokens(replaced...)
+		c.server.SetTokens(slices.Concat(global, limited)...)
 		for request, want := range permissions() {
 			got := strings.Join([]string{
-				s.access(request, "other", global...), s.access(request, "billing/x", limited...), s.access(request, "other", limited...),
-				s.access(request, "billing/x", replaced...), s.access(request, "other", replaced...), s.access(request, "billing/x", ""),
+				c.access(request, "other", global...), c.access(request, "billing/x", limited...), c.access(request, "other", limited...),
+				c.access(request, "billing/x", replaced...), c.access(request, "other", replaced...), c.access(request, "billing/x", ""),
 			}, " ")
 			if got != want {
 				t.Errorf("%s:\n got %s\nwant %s", request, got, want)
@@ -164,66 +164,66 @@ func TestRoutesAndOpenAPIHaveTheExpectedRoles(t *testing.T) {
 
 // A secret is of no use outside the prefix, and a reader cannot use it at all.
 func TestStolenSecretDoesNotExtendAToken(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		lease := s.want("200", "other/acquire", `{"ttl_ms":60000}`)
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		lease := c.want("200", "other/acquire", `{"ttl_ms":60000}`)
 		reader, limited := tokensOf("", "1")[0], tokensOf("billing/", "2")[2]
-		s.server.SetTokens(reader, limited)
+		c.server.SetTokens(reader, limited)
 		for _, token := range []string{reader, limited} {
-			code, _ := s.send(token, "GET /v1/locks/other/value", "", wire.SecretHeader, lease.Secret)
-			if released, _ := s.send(token, "POST /v1/locks/other/release", lease.body()); code != 403 || released != 403 {
+			code, _ := c.send(token, "GET /v1/locks/other/value", "", wire.SecretHeader, lease.Secret)
+			if released, _ := c.send(token, "POST /v1/locks/other/release", lease.body()); code != 403 || released != 403 {
 				t.Errorf("%s: got the statuses %d and %d, want 403", token, code, released)
 			}
 		}
-		if code, text := s.send(limited, "POST /v1/locks/billing%2Fx/release", lease.body()); code != 409 {
+		if code, text := c.send(limited, "POST /v1/locks/billing%2Fx/release", lease.body()); code != 409 {
 			t.Errorf("the secret under another name: got %d %s, want 409", code, text)
 		}
-		s.server.SetTokens()
-		s.want("200", "other/release", lease.body())
+		c.server.SetTokens()
+		c.want("200", "other/release", lease.body())
 	})
 }
 
 func TestNoSpellingEscapesAPrefix(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		token := tokensOf("billing/", "")[1]
-		w.server.SetTokens(token)
+		s.server.SetTokens(token)
 		for _, target := range []string{
 			"billing", "Billing%2Fx", "billing%252Fx", "%2Fbilling%2Fx", "x%2F..%2Fbilling%2Fx", "billing%1Fslot%202", "%00billing%2Fx",
 			"billing/x", "billing%2Fx/../other", "billing%2Fx/../../locks/other", "billing%2Fx//other", "other?name=billing%2F",
 		} {
-			code, _ := w.raw(post(target+"/acquire", "{}", "Authorization: Bearer "+token))
-			if code != 403 && code != 404 || w.node.locked.Load() != nil {
+			code, _ := s.listener.raw(post(target+"/acquire", "{}", "Authorization: Bearer "+token))
+			if code != 403 && code != 404 || s.node.locked.Load() != nil {
 				t.Fatalf("%s: got status %d, want 403 or 404 without a call of the node", target, code)
 			}
 		}
 		secret := token[strings.LastIndex(token, ":")+1:]
 		for _, forged := range []string{secret, "admin:*:" + secret, "lock:*:" + secret, "lock:b:" + secret, "admin:billing/:" + secret} {
-			if code, _ := w.raw(post("billing%2Fx/acquire", "{}", "Authorization: Bearer "+forged)); code != 401 {
+			if code, _ := s.listener.raw(post("billing%2Fx/acquire", "{}", "Authorization: Bearer "+forged)); code != 401 {
 				t.Errorf("the edited token %s: got status %d, want 401", forged, code)
 			}
 		}
-		w.raw(post("billing%2F..%2Fother/acquire", "{}", "Authorization: Bearer "+token))
-		if got := *w.node.locked.Load(); got != "billing/../other" {
+		s.listener.raw(post("billing%2F..%2Fother/acquire", "{}", "Authorization: Bearer "+token))
+		if got := *s.node.locked.Load(); got != "billing/../other" {
 			t.Errorf("the node saw %q, want the name unchanged", got)
 		}
 	})
 }
 
 func TestListingsRevealNothingOutsideThePrefix(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
 		for _, name := range []string{"billing/x", "hidden"} {
-			lease, err := s.client.Lock(t.Context(), name, client.Options{})
+			lease, err := c.client.Lock(t.Context(), name, client.Options{})
 			if err != nil || runJob(t.Context(), lease) != nil {
 				t.Fatalf("cannot run the job %s: %v", name, err)
 			}
-			defer s.unlock(lease)
+			defer c.unlock(lease)
 		}
 		global, limited := tokensOf("", "1")[0], tokensOf("billing/", "2")[0]
-		s.server.SetTokens(global, limited)
-		defer s.server.SetTokens()
+		c.server.SetTokens(global, limited)
+		defer c.server.SetTokens()
 		for _, target := range []string{"cluster?", "cluster?cached&", "jobs?"} {
 			for _, query := range []string{"", "prefix=", "prefix=b&limit=1", "limit=1", "match=i"} {
-				_, all := s.send(global, "GET /v1/"+target, "")
-				_, text := s.send(limited, "GET /v1/"+target+query, "")
+				_, all := c.send(global, "GET /v1/"+target, "")
+				_, text := c.send(limited, "GET /v1/"+target+query, "")
 				if !strings.Contains(all, "hidden") || !strings.Contains(text, "billing/x") || strings.Contains(text, "hidden") || strings.Contains(text, "omitted") {
 					t.Errorf("%s%s: got %s, want only billing/x of %s", target, query, text, all)
 				}
@@ -233,33 +233,33 @@ func TestListingsRevealNothingOutsideThePrefix(t *testing.T) {
 }
 
 func TestLockAllAcrossThePrefixHoldsNothing(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		token := tokensOf("x", "")[1]
-		s.server.SetTokens(token)
-		limited := client.New(client.Config{Dial: s.dial, Token: token})
+		c.server.SetTokens(token)
+		limited := client.New(client.Config{Dial: c.dial, Token: token})
 		if _, err := limited.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}); status.CodeOf(err) != status.CodePermissionDenied {
 			t.Errorf("got %v, want permission_denied", err)
 		}
-		s.wantHeld(false, "after the refusal")
+		c.wantHeld(false, "after the refusal")
 	})
 }
 
 func TestLeaseOfALimitedTokenSurvivesRotationsAndARestart(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
 		token := tokensOf("x", "")[1]
-		s.tokens = []string{token}
-		s.restart()
-		s.client = client.New(client.Config{Dial: s.dial, Token: token, Clock: s.clock})
-		lease := s.lock(client.Options{})
-		s.restart()
+		c.tokens = []string{token}
+		c.restart()
+		c.client = client.New(client.Config{Dial: c.dial, Token: token, Clock: c.clock})
+		lease := c.lock(client.Options{})
+		c.restart()
 		for round := range 3 { // Each round replaces as many tokens as an agent can have.
 			var tokens []string
 			for i := range access.MaxTokens {
 				tokens = append(tokens, tokensOf("x", fmt.Sprint(round, "-", i))[1])
 			}
-			s.server.SetTokens(tokens...)
+			c.server.SetTokens(tokens...)
 		}
 		sleep(3 * testTTL)
-		s.unlock(lease)
+		c.unlock(lease)
 	})
 }

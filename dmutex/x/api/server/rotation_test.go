@@ -33,13 +33,6 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-func (h *hosts) setTokens(tokens ...string) {
-	h.tokens = tokens
-	for _, a := range h.agents {
-		a.SetTokens(tokens...)
-	}
-}
-
 // The previous token still works. The holder shares its client with a watcher.
 func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
 	testsize.SkipUnlessFull(t)
@@ -51,16 +44,16 @@ func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
 		"an overlong line":   {strings.Repeat("a", 4*maxHeaderBytes)},
 	} {
 		t.Run(what, func(t *testing.T) {
-			onHosts(t, func(t *testing.T, h *hosts) {
+			onThreeAgents(t, func(t *testing.T, c *cluster) {
 				file := filepath.Join(t.TempDir(), "token")
 				writeFile(t, file, testToken)
-				h.setTokens(testToken, readToken, otherToken)
-				c := h.caller("n01", client.Config{TokenFile: file})
-				holder := h.lock(c, "x")
-				first := inBackground(func() *client.Lease { return h.lock(h.caller("n02", client.Config{TokenFile: file}), "x") })
+				c.setTokens(testToken, readToken, otherToken)
+				caller := c.caller("n01", client.Config{TokenFile: file})
+				holder := c.lockWith(caller, "x")
+				first := inBackground(func() *client.Lease { return c.lockWith(c.caller("n02", client.Config{TokenFile: file}), "x") })
 				sleep(time.Second)
-				second := inBackground(func() *client.Lease { return h.lock(h.caller("n03", client.Config{}), "x") })
-				_, stopWatching := follow(t, c)
+				second := inBackground(func() *client.Lease { return c.lockWith(c.caller("n03", client.Config{}), "x") })
+				_, stopWatching := follow(t, caller)
 				defer stopWatching()
 				for _, text := range contents {
 					writeFile(t, file, text)
@@ -69,7 +62,7 @@ func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
 				if err := holder.Unlock(t.Context()); err != nil {
 					t.Errorf("the holder: %v", err)
 				}
-				if sleep(time.Second); h.cluster.Node("n03").Status().Waiting == 0 {
+				if sleep(time.Second); c.nodes.Node("n03").Status().Waiting == 0 {
 					t.Error("the second waiter has overtaken the first")
 				}
 				for _, waiter := range []<-chan *client.Lease{first, second} {
@@ -83,19 +76,19 @@ func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
 }
 
 func TestTokensThatNeverWorkedDoNotDisplaceOneThatDid(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
 		file := filepath.Join(t.TempDir(), "token")
 		writeFile(t, file, testToken)
-		c := h.caller("web", client.Config{Addr: h.addr("n01"), TokenFile: file})
-		_, _ = c.Status(t.Context())
-		start := h.stop("n01")
+		caller := c.caller("web", client.Config{Addr: c.addr("n01"), TokenFile: file})
+		_, _ = caller.Status(t.Context())
+		start := c.stopAgent("n01")
 		for i := range 10 {
 			writeFile(t, file, fmt.Sprint(nextToken, i))
 			sleep(time.Second)
-			_, _ = c.Status(t.Context())
+			_, _ = caller.Status(t.Context())
 		}
 		start()
-		if _, err := c.Status(t.Context()); err != nil {
+		if _, err := caller.Status(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -103,15 +96,15 @@ func TestTokensThatNeverWorkedDoNotDisplaceOneThatDid(t *testing.T) {
 
 // The token that an agent has accepted last may be too weak for the lease.
 func TestMonitorUsesATokenThatCanRenewTheLease(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
 		file := filepath.Join(t.TempDir(), "token")
 		writeFile(t, file, testToken)
-		h.setTokens(testToken, otherToken)
-		c := h.caller("web", client.Config{Addr: h.addr("n01"), TokenFile: file})
-		holder := h.lock(c, "x")
+		c.setTokens(testToken, otherToken)
+		caller := c.caller("web", client.Config{Addr: c.addr("n01"), TokenFile: file})
+		holder := c.lockWith(caller, "x")
 		writeFile(t, file, otherToken)
-		h.setTokens(otherToken, nextToken)
-		if _, err := c.PeekValue(t.Context(), "other/y"); err != nil {
+		c.setTokens(otherToken, nextToken)
+		if _, err := caller.PeekValue(t.Context(), "other/y"); err != nil {
 			t.Error(err)
 		}
 		wantMonitor(t, holder)
@@ -121,19 +114,19 @@ func TestMonitorUsesATokenThatCanRenewTheLease(t *testing.T) {
 
 // The error describes the token in the file, whichever token was tried last.
 func TestCallThatNoTokenPermitsIsDenied(t *testing.T) {
-	onHosts(t, func(t *testing.T, h *hosts) {
+	onThreeAgents(t, func(t *testing.T, c *cluster) {
 		file := filepath.Join(t.TempDir(), "token")
 		writeFile(t, file, testToken)
-		c := h.caller("web", client.Config{TokenFile: file})
-		_, _ = c.Status(t.Context())
-		h.setTokens(readToken)
-		_, err := c.Status(t.Context())
+		caller := c.caller("web", client.Config{TokenFile: file})
+		_, _ = caller.Status(t.Context())
+		c.setTokens(readToken)
+		_, err := caller.Status(t.Context())
 		if !errors.Is(err, client.ErrRotating) || !strings.Contains(err.Error(), "put one of the agent's API tokens into "+file) {
 			t.Errorf("before the file has changed: got %v, want ErrRotating and advice", err)
 		}
 		writeFile(t, file, readToken)
 		for range 2 {
-			if _, err := c.TryLock(t.Context(), "x", client.Options{}); status.CodeOf(err) != status.CodePermissionDenied {
+			if _, err := caller.TryLock(t.Context(), "x", client.Options{}); status.CodeOf(err) != status.CodePermissionDenied {
 				t.Errorf("got %v, want permission_denied", err)
 			}
 		}

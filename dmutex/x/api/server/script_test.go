@@ -18,7 +18,7 @@ import (
 
 // script plays one story of testdata/scripts.txt, which describes the format.
 type script struct {
-	*site
+	*cluster
 
 	secret     string // The secret of the latest lease that a call in the foreground has acquired.
 	background sync.WaitGroup
@@ -32,12 +32,15 @@ func TestScripts(t *testing.T) {
 	for _, story := range strings.Split(string(scripts), "\n\n")[1:] {
 		lines := strings.Split(strings.TrimSpace(story), "\n")
 		t.Run(lines[0], func(t *testing.T) {
-			ttl := testTTL
+			opts := clusterOptions{members: 3, state: onDisk}
 			if strings.Contains(lines[0], "at the default") {
-				ttl = proxy.DefaultLeaseTTL
+				opts.ttl = proxy.DefaultLeaseTTL
 			}
-			atSiteWithTTL(t, ttl, 3, !strings.Contains(lines[0], "without state"), func(_ *testing.T, site *site) {
-				s := &script{site: site}
+			if strings.Contains(lines[0], "without state") {
+				opts.state = noState
+			}
+			inCluster(t, opts, func(_ *testing.T, c *cluster) {
+				s := &script{cluster: c}
 				for _, line := range lines[1:] {
 					s.play(line)
 				}
@@ -67,13 +70,13 @@ func (s *script) play(line string) {
 		"stall":    func() { s.stalled.Add(int64(ms)) },
 		"kill":     func() { s.processes.kill(n) },
 		"maxconns": func() { s.server.cfg.MaxConns = func() int { return n } },
-		"isolate":  func() { s.cluster.Links().Isolate("n01") },
-		"heal":     func() { s.cluster.Links().Heal() },
+		"isolate":  func() { s.nodes.Links().Isolate("n01") },
+		"heal":     func() { s.nodes.Links().Heal() },
 		"crash":    s.crashOthers,
 		"drain":    func() { s.server.Drain() },
 		"stopping": func() { s.delays.Store("Suspend", time.Second/10); s.background.Go(s.restart) },
 		"restart":  s.restart,
-		"lost":     func() { s.match(line, fmt.Sprint(s.cluster.Node("n01").Status().Lost), want) },
+		"lost":     func() { s.match(line, fmt.Sprint(s.nodes.Node("n01").Status().Lost), want) },
 		"log": func() {
 			text, _ := cmp.Or(s.log.LastEntry(), s.server.cfg.Log.WithField("", "")).String()
 			s.match(line, text, want)
@@ -90,8 +93,8 @@ func (s *script) play(line string) {
 // crashOthers crashes the other members, and starts them again at once.
 func (s *script) crashOthers() {
 	for _, name := range []string{"n02", "n03"} {
-		s.cluster.Kill(name)
-		if _, err := s.cluster.Restart(name); err != nil {
+		s.nodes.Kill(name)
+		if _, err := s.nodes.Restart(name); err != nil {
 			s.t.Error(err)
 		}
 	}

@@ -40,27 +40,27 @@ func TestForeignRequestsAreRefused(t *testing.T) {
 		{"Host: 127.0.0.1:7980\r\nSec-Fetch-Site: same-origin", 200},
 		{"Host: 127.0.0.1:7980\r\nSec-Fetch-Site: none", 200},
 	}
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		for _, test := range tests {
 			for _, path := range []string{"GET /healthz", "GET /v1/status"} {
-				status, body := w.raw(path + " HTTP/1.1\r\n" + test.headers + "\r\nConnection: close\r\n\r\n")
+				status, body := s.listener.raw(path + " HTTP/1.1\r\n" + test.headers + "\r\nConnection: close\r\n\r\n")
 				if status != test.want {
 					t.Errorf("%s with %q: status %d %s, want %d", path, test.headers, status, body, test.want)
 				}
 			}
 		}
-		if status, _ := w.raw("GET /v1/status HTTP/1.1\r\nHost: \r\nConnection: close\r\n\r\n"); status != 403 {
+		if status, _ := s.listener.raw("GET /v1/status HTTP/1.1\r\nHost: \r\nConnection: close\r\n\r\n"); status != 403 {
 			t.Errorf("an empty Host: status %d, want 403", status)
 		}
-		status, _ := w.raw(post("nightly/acquire", "{}", "Origin: http://example.com"))
-		if status != 403 || w.node.locked.Load() != nil {
+		status, _ := s.listener.raw(post("nightly/acquire", "{}", "Origin: http://example.com"))
+		if status != 403 || s.node.locked.Load() != nil {
 			t.Errorf("a web page's request for a lock: got status %d, want 403 without a call of the node", status)
 		}
 	})
 }
 
 func TestMalformedHTTPIsRefused(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		for request, want := range map[string]int{
 			post("x/acquire", "{}", "X-Filler: "+strings.Repeat("x", 4*maxHeaderBytes)): 431,
 			post("x/acquire", strings.Repeat("x", 100*maxBodyBytes)):                    413,
@@ -70,7 +70,7 @@ func TestMalformedHTTPIsRefused(t *testing.T) {
 			post("", "{}"):   404,
 			get("/v2/locks"): 404,
 		} {
-			if status, body := w.raw(request); status != want || w.node.locked.Load() != nil {
+			if status, body := s.listener.raw(request); status != want || s.node.locked.Load() != nil {
 				t.Errorf("%.60q: got status %d %s, want %d without a call of the node", request, status, body, want)
 			}
 		}
@@ -80,9 +80,9 @@ func TestMalformedHTTPIsRefused(t *testing.T) {
 func TestIncompleteRequestsDoNotKeepTheirConnections(t *testing.T) {
 	const noBody = " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 1000\r\n\r\n"
 	for _, request := range []string{"", "POST /v1/locks/a/acquire" + noBody, "GET /healthz" + noBody, "GET /v1/status" + noBody} {
-		inWorld(t, 0, func(t *testing.T, w *world) {
-			w.server.SetTokens(testToken)
-			conn, err := w.listener.dial(t.Context(), "tcp", "")
+		withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+			s.server.SetTokens(testToken)
+			conn, err := s.listener.dial(t.Context(), "tcp", "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -103,20 +103,20 @@ func TestNamesSurviveTheURL(t *testing.T) {
 		"nightly", "dns/example.com", "/", "//", "a//b", ".", "..", "../x", "a b", "a?b=c", "a#b", "a%2Fb", "%", "ü/日本",
 		"{name}", "a+b", "a;b", strings.Repeat("é", 127),
 	}
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		for _, name := range names {
-			_, err := w.client.TryLock(t.Context(), name, client.Options{})
-			if !errors.Is(err, status.CodeBusy) || *w.node.locked.Load() != name {
-				t.Errorf("%q: got %v, and the node saw %q", name, err, *w.node.locked.Load())
+			_, err := s.client.TryLock(t.Context(), name, client.Options{})
+			if !errors.Is(err, status.CodeBusy) || *s.node.locked.Load() != name {
+				t.Errorf("%q: got %v, and the node saw %q", name, err, *s.node.locked.Load())
 			}
 		}
 	})
 }
 
 func TestStatusAndHealth(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		get := func(path string) (int, map[string]any) {
-			status, body := w.raw("GET " + path + " HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+			status, body := s.listener.raw("GET " + path + " HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
 			var v map[string]any
 			if err := json.Unmarshal([]byte(body), &v); err != nil {
 				t.Fatalf("GET %s: %v in %q", path, err, body)
@@ -126,14 +126,14 @@ func TestStatusAndHealth(t *testing.T) {
 		if status, v := get("/readyz"); status != 200 || v["status"] != "ready" {
 			t.Errorf("ready: %d %v", status, v)
 		}
-		w.node.notReady = errors.New("peers have a different configuration")
+		s.node.notReady = errors.New("peers have a different configuration")
 		if status, v := get("/readyz"); status != 503 || v["reason"] != "peers have a different configuration" {
 			t.Errorf("not ready: %d %v, want 503 and the reason", status, v)
 		}
 		if status, v := get("/healthz"); status != 200 || v["status"] != "ok" {
 			t.Errorf("health: %d %v", status, v)
 		}
-		w.server.liveness.missed.Store(int64(hangTime / probeInterval))
+		s.server.liveness.missed.Store(int64(hangTime / probeInterval))
 		if status, v := get("/healthz"); status != 503 || v["status"] != "the node hangs" {
 			t.Errorf("health of a node that hangs: %d %v, want 503", status, v)
 		}

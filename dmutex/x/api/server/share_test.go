@@ -17,23 +17,23 @@ import (
 
 func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }
 
-func (s *site) clientWith(token string) *client.Client {
-	return client.New(client.Config{Dial: s.dial, Token: token, Clock: s.clock})
+func (c *cluster) clientWith(token string) *client.Client {
+	return client.New(client.Config{Dial: c.dial, Token: token, Clock: c.clock})
 }
 
 // grab sends n requests, each on a connection that stays open. PREFIX and N in the request stand
 // for the prefix and a number. grab returns how many are not refused within a moment.
-func (s *site) grab(token, prefix string, n int, request string) (served int) {
-	s.t.Helper()
+func (c *cluster) grab(token, prefix string, n int, request string) (served int) {
+	c.t.Helper()
 	refusals := make(chan string, n)
 	for i := range n {
 		text := strings.NewReplacer("PREFIX", prefix, "NNNN", fmt.Sprintf("%04d", i), "\r\nConnection: close", "",
 			"\r\nHost:", "\r\nAuthorization: Bearer "+token+"\r\nHost:").Replace(request)
-		conn, err := s.dial(s.t.Context(), "", "")
+		conn, err := c.dial(c.t.Context(), "", "")
 		if err != nil {
-			s.t.Fatal(err)
+			c.t.Fatal(err)
 		}
-		context.AfterFunc(s.t.Context(), func() { _ = conn.Close() })
+		context.AfterFunc(c.t.Context(), func() { _ = conn.Close() })
 		go func() {
 			_, _ = io.WriteString(conn, text)
 			if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil && response.StatusCode == 503 {
@@ -45,32 +45,32 @@ func (s *site) grab(token, prefix string, n int, request string) (served int) {
 	sleep(50 * time.Millisecond)
 	for served = n; len(refusals) > 0; served-- {
 		if text := <-refusals; !strings.Contains(text, `"overloaded"`) || !strings.Contains(text, `prefix \"`+prefix+`\" have used up their share`) {
-			s.t.Fatalf("the refusal does not name the share: %s", text)
+			c.t.Fatalf("the refusal does not name the share: %s", text)
 		}
 	}
 	return served
 }
 
 // useEverything checks that a caller gets a lock, a value, a job, a watch and an inspection.
-func (s *site) useEverything(token, name string) {
-	s.t.Helper()
-	c := s.clientWith(token)
-	ctx, cancel := context.WithTimeout(s.t.Context(), 100*time.Millisecond)
+func (c *cluster) useEverything(token, name string) {
+	c.t.Helper()
+	caller := c.clientWith(token)
+	ctx, cancel := context.WithTimeout(c.t.Context(), 100*time.Millisecond)
 	defer cancel()
-	lease, err := c.TryLock(ctx, name, client.Options{})
+	lease, err := caller.TryLock(ctx, name, client.Options{})
 	if err != nil {
-		s.t.Errorf("%s: %v", name, err)
+		c.t.Errorf("%s: %v", name, err)
 		return
 	}
-	defer s.unlock(lease)
+	defer c.unlock(lease)
 	_, writeErr := lease.SetValue(ctx, client.Write{Data: []byte("a")})
-	_, peekErr := c.PeekValue(ctx, name)
+	_, peekErr := caller.PeekValue(ctx, name)
 	if err := errors.Join(writeErr, peekErr, runJob(ctx, lease)); err != nil {
-		s.t.Errorf("%s: %v", name, err)
+		c.t.Errorf("%s: %v", name, err)
 	}
 	for _, request := range []string{"GET /v1/locks/" + name + "/holders", "GET /v1/cluster?cached&lock=" + name} {
-		if code, text := s.send(token, request, ""); code != 200 {
-			s.t.Errorf("%s: got %d %s", request, code, text)
+		if code, text := c.send(token, request, ""); code != 200 {
+			c.t.Errorf("%s: got %d %s", request, code, text)
 		}
 	}
 }
@@ -90,25 +90,25 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 		"cached":        {32, 600, 6, get("/v1/cluster?cached&lock=PREFIXNNNN"), "4 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, 1, true, func(t *testing.T, s *site) {
+			inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
 				sleep(0)
-				s.server.cfg.MaxLeases = test.leases
-				s.server.cfg.MaxConns = func() int { return test.conns }
-				s.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
+				c.server.cfg.MaxLeases = test.leases
+				c.server.cfg.MaxConns = func() int { return test.conns }
+				c.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
 				var got []string
 				for _, prefix := range strings.Fields("a b c")[:len(strings.Fields(test.want))] {
-					got = append(got, fmt.Sprint(s.grab(adminOf(prefix), prefix, test.requests, test.request)))
+					got = append(got, fmt.Sprint(c.grab(adminOf(prefix), prefix, test.requests, test.request)))
 				}
 				if strings.Join(got, " ") != test.want {
 					t.Errorf("the prefixes got %v, want %s", got, test.want)
 				}
-				if more := s.grab(tokensOf("a", "second")[1], "a", 1, strings.Replace(test.request, "PREFIX", "PREFIXx", 1)); more != 0 {
+				if more := c.grab(tokensOf("a", "second")[1], "a", 1, strings.Replace(test.request, "PREFIX", "PREFIXx", 1)); more != 0 {
 					t.Error("a second token with the same prefix has a share of its own")
 				}
-				s.useEverything(adminOf("d"), "d1")
-				s.useEverything(testToken, "e")
+				c.useEverything(adminOf("d"), "d1")
+				c.useEverything(testToken, "e")
 				sleep(time.Minute)
-				wantEmptyPools(t, s.server.pools)
+				wantEmptyPools(t, c.server.pools)
 			})
 		})
 	}
@@ -126,9 +126,9 @@ func wantEmptyPools(t *testing.T, all *pools) {
 }
 
 func TestIdleConnectionsOfAPrefixAreLimited(t *testing.T) {
-	withConns(t, func(t *testing.T, s *site) {
-		s.server.SetTokens(adminOf("a"))
-		dial := func() (net.Conn, error) { return s.dial(t.Context(), "", "") }
+	withConns(t, func(t *testing.T, c *cluster) {
+		c.server.SetTokens(adminOf("a"))
+		dial := func() (net.Conn, error) { return c.dial(t.Context(), "", "") }
 		open := occupy(t, dial, 20, "GET /v1/status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+adminOf("a")+"\r\n\r\n")
 		if sleep(time.Second); open.Load() != 6 {
 			t.Errorf("%d of 12 connections remain open, want 6", open.Load())
@@ -138,69 +138,69 @@ func TestIdleConnectionsOfAPrefixAreLimited(t *testing.T) {
 
 // The members answer 32 inspections of one node per second.
 func TestPrefixCannotUseUpTheInspectionsAtTheMembers(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.server.SetTokens(testToken, adminOf("a"))
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.server.SetTokens(testToken, adminOf("a"))
 		sleep(2 * testTTL)
-		s.grab(adminOf("a"), "a", 200, get("/v1/locks/PREFIXNNNN"))
+		c.grab(adminOf("a"), "a", 200, get("/v1/locks/PREFIXNNNN"))
 		for range 5 {
 			began := time.Now()
-			cluster, err := s.clientWith(testToken).Inspect(t.Context(), client.Query{})
+			cluster, err := c.clientWith(testToken).Inspect(t.Context(), client.Query{})
 			if err != nil || cluster.NoQuorum || time.Since(began) > 100*time.Millisecond {
 				t.Errorf("another caller got %v after %v; silent: %v", err, time.Since(began), cluster.Silent)
 			}
 			sleep(time.Second / 2)
 		}
 		sleep(time.Minute)
-		wantEmptyPools(t, s.server.pools)
+		wantEmptyPools(t, c.server.pools)
 	})
 }
 
 func TestWaitersForSemaphoresCountWithAllTheirSlots(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
-		s.server.SetTokens(adminOf("a"))
-		s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", "{}"))
-		if got, want := s.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", `{"limit":256,"wait_ms":1000}`)), maxRequestedSlots/2/256; got != want {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+		c.server.SetTokens(adminOf("a"))
+		c.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", "{}"))
+		if got, want := c.grab(adminOf("a"), "a", 30, post("PREFIXNNNN/acquire", `{"limit":256,"wait_ms":1000}`)), maxRequestedSlots/2/256; got != want {
 			t.Errorf("%d callers wait, want %d", got, want)
 		}
 	})
 }
 
 func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
-		s.server.SetTokens(adminOf("a"))
-		s.server.pools.exits.limit = 8
-		s.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
-		if got := s.server.exitWatches.Load(); got != 4 {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+		c.server.SetTokens(adminOf("a"))
+		c.server.pools.exits.limit = 8
+		c.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
+		if got := c.server.exitWatches.Load(); got != 4 {
 			t.Errorf("%d leases wait for an exit, want 4", got)
 		}
-		s.processes.kill(callerPID)
+		c.processes.kill(callerPID)
 		sleep(recheckInterval)
-		wantNothingLeft(t, s.server)
-		wantEmptyPools(t, s.server.pools)
+		wantNothingLeft(t, c.server)
+		wantEmptyPools(t, c.server.pools)
 	})
 }
 
 func TestSharesSurviveARestart(t *testing.T) {
-	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.tokens = []string{adminOf("a")}
-		s.restart()
-		s.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{}"))
-		s.restart()
+	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.tokens = []string{adminOf("a")}
+		c.restart()
+		c.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{}"))
+		c.restart()
 		sleep(0)
-		s.server.cfg.MaxLeases = 32
-		if got := s.grab(adminOf("a"), "a", 10, post("PREFIXxNNNN/acquire", "{}")); got != 6 {
+		c.server.cfg.MaxLeases = 32
+		if got := c.grab(adminOf("a"), "a", 10, post("PREFIXxNNNN/acquire", "{}")); got != 6 {
 			t.Errorf("the prefix got %d more leases, want 6", got)
 		}
 	})
 }
 
 func TestStatusPagesOfAPrefixDoNotWaitForEachOther(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.server.SetTokens(adminOf("a"))
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.server.SetTokens(adminOf("a"))
 		sleep(2 * testTTL)
 		began := time.Now()
 		for range 30 {
-			if code, text := s.send(adminOf("a"), "GET /v1/cluster?cached", ""); code != 200 {
+			if code, text := c.send(adminOf("a"), "GET /v1/cluster?cached", ""); code != 200 {
 				t.Fatalf("got %d %s", code, text)
 			}
 		}

@@ -18,32 +18,32 @@ import (
 )
 
 func TestInspectionHasATimeout(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.node.slow = true
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		s.node.slow = true
 		began := time.Now()
-		if status, body := w.raw(get("/v1/cluster")); status != http.StatusOK || time.Since(began) != inspectTimeout {
+		if status, body := s.listener.raw(get("/v1/cluster")); status != http.StatusOK || time.Since(began) != inspectTimeout {
 			t.Errorf("%d %s after %v, want an answer after %v", status, body, time.Since(began), inspectTimeout)
 		}
 	})
 }
 
 func TestForce(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		if status, body := w.raw(post("dns%2Fx/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != 200 ||
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		if status, body := s.listener.raw(post("dns%2Fx/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != 200 ||
 			strings.TrimSpace(body) != `{"lock":"dns/x","host":"web","node":"b","request_id":"b.1.2.3","lease_id":"b.1.2.3.4"}` {
 			t.Errorf("force: %d %s", status, body)
 		}
-		if want := []string{"ann 1.2.3.4"}; !reflect.DeepEqual(w.node.forces, want) {
-			t.Errorf("the node was given %q, want %q", w.node.forces, want)
+		if want := []string{"ann 1.2.3.4"}; !reflect.DeepEqual(s.node.forces, want) {
+			t.Errorf("the node was given %q, want %q", s.node.forces, want)
 		}
 		for code, want := range map[status.Code]int{status.CodeNotHeld: 409, status.CodeHolderSilent: 504, status.CodeBadRequest: 400, status.CodeClosed: 503} {
-			w.node.forceErr = &status.Error{Code: code}
-			if status, body := w.raw(post("x/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != want {
+			s.node.forceErr = &status.Error{Code: code}
+			if status, body := s.listener.raw(post("x/force", `{"who":"ann","lease_id":"1.2.3.4"}`)); status != want {
 				t.Errorf("%s: %d %s, want %d", code, status, body, want)
 			}
 		}
 		for body, want := range map[string]int{``: 400, `{"who":"ann"}`: 400, `{"whom":1}`: 400, `{"who":"` + strings.Repeat("a", maxBodyBytes) + `"}`: 413} {
-			if status, text := w.raw(post("x/force", body)); status != want {
+			if status, text := s.listener.raw(post("x/force", body)); status != want {
 				t.Errorf("%.20q: %d %s, want %d", body, status, text, want)
 			}
 		}
@@ -51,11 +51,11 @@ func TestForce(t *testing.T) {
 }
 
 func TestEventsReportHowManyWereOmitted(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		if answer, err := w.client.History(t.Context()); err != nil || len(answer.Entries) != 2 || answer.Node != "a" {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		if answer, err := s.client.History(t.Context()); err != nil || len(answer.Entries) != 2 || answer.Node != "a" {
 			t.Errorf("got %+v, %v; want both events", answer, err)
 		}
-		if status, body := w.raw(get("/v1/events?limit=1")); status != http.StatusOK || !strings.Contains(body, `"text":"b is up"`) ||
+		if status, body := s.listener.raw(get("/v1/events?limit=1")); status != http.StatusOK || !strings.Contains(body, `"text":"b is up"`) ||
 			strings.Contains(body, "b is down") || !strings.Contains(body, `"omitted":1`) {
 			t.Errorf("%d %s, want one event of two", status, body)
 		}
@@ -63,8 +63,8 @@ func TestEventsReportHowManyWereOmitted(t *testing.T) {
 }
 
 func TestClusterIsFilteredAndLimited(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.node.shows.Locks = []status.Lock{{Name: "dns/a"}, {Name: "dns/b"}, {Name: "job/a"}}
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		s.node.shows.Locks = []status.Lock{{Name: "dns/a"}, {Name: "dns/b"}, {Name: "job/a"}}
 		for query, want := range map[string]string{
 			"":                    "dns/a dns/b job/a +0",
 			"limit=1":             "dns/a +2",
@@ -74,7 +74,7 @@ func TestClusterIsFilteredAndLimited(t *testing.T) {
 			"prefix=a":            "+0",
 		} {
 			var cluster status.Cluster
-			code, body := w.raw(get("/v1/cluster?" + query))
+			code, body := s.listener.raw(get("/v1/cluster?" + query))
 			if err := json.Unmarshal([]byte(body), &cluster); err != nil || code != http.StatusOK || cluster.Locks == nil {
 				t.Fatalf("%s: got %d %s, want a list of locks", query, code, body)
 			}
@@ -90,12 +90,12 @@ func TestClusterIsFilteredAndLimited(t *testing.T) {
 }
 
 func TestStatusRequestsAreValidated(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		for path, want := range map[string]int{
 			"/v1/locks/dns%2Fz": 200, "/v1/locks/bad": 400, "/v1/locks/a/b": 404,
 			"/v1/cluster?limit=0": 400, "/v1/cluster?limit=10001": 400, "/v1/cluster?lock=bad": 400, "/v1/cluster?lock=bad&cached": 400,
 		} {
-			if code, body := w.raw(get(path)); code != want {
+			if code, body := s.listener.raw(get(path)); code != want {
 				t.Errorf("GET %s: %d %s, want %d", path, code, body, want)
 			}
 		}
@@ -103,9 +103,9 @@ func TestStatusRequestsAreValidated(t *testing.T) {
 }
 
 func TestRequestForAllLocksNamesTheRightPath(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		for _, path := range []string{"/v1/locks", "/v1/locks/"} {
-			if code, body := w.raw(get(path)); code != 404 || !strings.Contains(body, "GET /v1/cluster") {
+			if code, body := s.listener.raw(get(path)); code != 404 || !strings.Contains(body, "GET /v1/cluster") {
 				t.Errorf("GET %s: %d %s, want 404 and the path that lists the locks", path, code, body)
 			}
 		}
@@ -113,27 +113,27 @@ func TestRequestForAllLocksNamesTheRightPath(t *testing.T) {
 }
 
 func TestCachedRequestsShareAnInspection(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		wantInspections := func(path string, want int64) {
 			t.Helper()
 			var wg sync.WaitGroup
 			for range 5 {
-				wg.Go(func() { w.raw(get(path)) })
+				wg.Go(func() { s.listener.raw(get(path)) })
 			}
-			if wg.Wait(); w.node.looks.Load() != want {
-				t.Errorf("%s: %d inspections so far, want %d", path, w.node.looks.Load(), want)
+			if wg.Wait(); s.node.looks.Load() != want {
+				t.Errorf("%s: %d inspections so far, want %d", path, s.node.looks.Load(), want)
 			}
 		}
 		wantInspections("/v1/cluster?cached", 1)
-		w.sleep(cacheTime - 1)
+		sleep(cacheTime - 1)
 		wantInspections("/v1/cluster?cached", 1)
-		w.sleep(1)
+		sleep(1)
 		wantInspections("/v1/cluster?cached", 2)
 		wantInspections("/v1/cluster", 7)
 		for i := range maxCached - 1 {
-			w.raw(get(fmt.Sprint("/v1/cluster?cached&lock=", i)))
+			s.listener.raw(get(fmt.Sprint("/v1/cluster?cached&lock=", i)))
 		}
-		if code, body := w.raw(get("/v1/cluster?cached&lock=x")); code != http.StatusServiceUnavailable {
+		if code, body := s.listener.raw(get("/v1/cluster?cached&lock=x")); code != http.StatusServiceUnavailable {
 			t.Errorf("with a full cache: got %d %s, want 503", code, body)
 		}
 	})
@@ -146,19 +146,19 @@ func TestAgentThatRefusesCallersIsCritical(t *testing.T) {
 		"shutting down": (*Server).Drain,
 		"limit":         func(s *Server) { s.cfg.MaxLeases = 1 },
 	} {
-		atSite(t, 1, false, func(t *testing.T, s *site) {
-			holder := s.lock(client.Options{})
+		inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+			holder := c.lock(client.Options{})
 			synctest.Wait()
-			refuse(s.server)
-			cluster, err := s.client.Inspect(t.Context(), client.Query{})
-			own, _ := s.client.Status(t.Context())
+			refuse(c.server)
+			cluster, err := c.client.Inspect(t.Context(), client.Query{})
+			own, _ := c.client.Status(t.Context())
 			probe := httptest.NewRecorder()
-			s.server.Handler().ServeHTTP(probe, httptest.NewRequest(http.MethodGet, "http://localhost"+readyPath, nil))
+			c.server.Handler().ServeHTTP(probe, httptest.NewRequest(http.MethodGet, "http://localhost"+readyPath, nil))
 			works := []bool{cluster.Health != status.HealthCritical, cluster.Available, cluster.Ready, own.Ready, probe.Code == http.StatusOK}
 			if err != nil || slices.Contains(works, want != "") || !strings.Contains(cluster.Summary, want) {
 				t.Errorf("%q: got %v, %q and %v, want all of them %v", want, works, cluster.Summary, err, want == "")
 			}
-			s.unlock(holder)
+			c.unlock(holder)
 		})
 	}
 }

@@ -12,8 +12,8 @@ import (
 // anywhere, and nothing else of another site's.
 func TestStatusPage(t *testing.T) {
 	const crossSite, link = "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate\r\nSec-Fetch-Dest: document"
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetTokens(testToken)
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		s.server.SetTokens(testToken)
 		for _, test := range []struct {
 			path, headers string
 			want          int
@@ -42,14 +42,14 @@ func TestStatusPage(t *testing.T) {
 			{"/v1/events", "", 401},
 		} {
 			request := strings.Replace(get(test.path, test.headers), "\r\n\r\n\r\n", "\r\n\r\n", 1)
-			if status, body := w.raw(request); status != test.want {
+			if status, body := s.listener.raw(request); status != test.want {
 				t.Errorf("GET %s with %q: status %d %.80s, want %d", test.path, test.headers, status, body, test.want)
 			}
 		}
-		if status, _ := w.raw("GET /ui HTTP/1.1\r\nHost: example.com\r\nConnection: close\r\n\r\n"); status != 403 {
+		if status, _ := s.listener.raw("GET /ui HTTP/1.1\r\nHost: example.com\r\nConnection: close\r\n\r\n"); status != 403 {
 			t.Errorf("the page by a foreign name: status %d, want 403", status)
 		}
-		if status, _ := w.raw("POST /ui HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"); status != 405 {
+		if status, _ := s.listener.raw("POST /ui HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"); status != 405 {
 			t.Errorf("POST to the page: status %d, want 405", status)
 		}
 	})
@@ -57,8 +57,8 @@ func TestStatusPage(t *testing.T) {
 
 // Not even the server's own answer may be framed, sniffed or run code of others.
 func TestPageHeaders(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		conn, err := w.listener.dial(t.Context(), "", "")
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		conn, err := s.listener.dial(t.Context(), "", "")
 		if err != nil {
 			t.Fatal(err)
 		}

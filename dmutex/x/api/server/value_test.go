@@ -25,11 +25,11 @@ import (
 )
 
 // wantValue checks the result of a call that returns a value.
-func (s *site) wantValue(data string, wantErr error) func(status.Value, error) {
+func (c *cluster) wantValue(data string, wantErr error) func(status.Value, error) {
 	return func(v status.Value, err error) {
-		s.t.Helper()
+		c.t.Helper()
 		if string(v.Data) != data || !errors.Is(err, wantErr) {
-			s.t.Errorf("got %.40q and %v, want %.40q and %v", v.Data, err, data, wantErr)
+			c.t.Errorf("got %.40q and %v, want %.40q and %v", v.Data, err, data, wantErr)
 		}
 	}
 }
@@ -39,20 +39,20 @@ func swap(old, next string) client.Write {
 }
 
 func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		ctx, c := t.Context(), s.client
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		ctx, caller := t.Context(), c.client
 		binary := strings.Repeat("\x00\xff\n\"", dmutex.MaxValueBytes/4)
-		s.wantValue("", nil)(c.PeekValue(ctx, "a/value"))
-		s.wantValue("", status.CodeValueMismatch)(c.SetValue(ctx, "a/value", swap("old", "new"), 0))
-		s.wantValue(binary, nil)(c.SetValue(ctx, "a/value", swap("", binary), 0))
-		s.wantValue(binary, status.CodeValueMismatch)(c.SetValue(ctx, "a/value", swap("", "new"), 0))
-		s.wantValue(binary, nil)(c.PeekValue(ctx, "a/value"))
-		s.wantValue("", nil)(c.PeekValue(ctx, "a"))
-		s.wantValue("new", nil)(c.SetValue(ctx, "a/value", swap(binary, "new"), 0))
-		s.wantValue("new", nil)(c.Value(ctx, "a/value", 0))
-		s.wantValue("", nil)(c.SetValue(ctx, "a/value", client.Write{}, 0))
-		s.wantValue("", nil)(c.Value(ctx, "a/value", 0))
-		if lock, err := c.InspectLock(ctx, "value"); err != nil || lock.Name != "value" {
+		c.wantValue("", nil)(caller.PeekValue(ctx, "a/value"))
+		c.wantValue("", status.CodeValueMismatch)(caller.SetValue(ctx, "a/value", swap("old", "new"), 0))
+		c.wantValue(binary, nil)(caller.SetValue(ctx, "a/value", swap("", binary), 0))
+		c.wantValue(binary, status.CodeValueMismatch)(caller.SetValue(ctx, "a/value", swap("", "new"), 0))
+		c.wantValue(binary, nil)(caller.PeekValue(ctx, "a/value"))
+		c.wantValue("", nil)(caller.PeekValue(ctx, "a"))
+		c.wantValue("new", nil)(caller.SetValue(ctx, "a/value", swap(binary, "new"), 0))
+		c.wantValue("new", nil)(caller.Value(ctx, "a/value", 0))
+		c.wantValue("", nil)(caller.SetValue(ctx, "a/value", client.Write{}, 0))
+		c.wantValue("", nil)(caller.Value(ctx, "a/value", 0))
+		if lock, err := caller.InspectLock(ctx, "value"); err != nil || lock.Name != "value" {
 			t.Errorf(`the lock named "value": got %+v and %v`, lock, err)
 		}
 	})
@@ -60,14 +60,14 @@ func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
 
 // The values fill several pages of the node, and the token's prefix begins in the middle of one.
 func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		var names []string
 		for i := range 150 {
 			names = append(names, fmt.Sprintf("%c/%03d", 'a'+i/50, i))
 			data := strings.Repeat("x", dmutex.MaxValueBytes)
-			s.wantValue(data, nil)(s.client.SetValue(t.Context(), names[i], client.Write{Data: []byte(data)}, 0))
+			c.wantValue(data, nil)(c.client.SetValue(t.Context(), names[i], client.Write{Data: []byte(data)}, 0))
 		}
-		server := &Server{cfg: Config{Node: proxy.Of(s.cluster.Node("n01"))}}
+		server := &Server{cfg: Config{Node: proxy.Of(c.nodes.Node("n01"))}}
 		for _, test := range []struct {
 			token, prefix, limit string
 			want                 []string
@@ -103,66 +103,66 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 }
 
 func TestValueExpires(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		written, err := s.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a"), TTL: time.Minute}, 0)
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		written, err := c.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a"), TTL: time.Minute}, 0)
 		sleep(50 * time.Second)
 		// A failed comparison must keep the expiry.
-		if v, _ := s.client.SetValue(t.Context(), "x", swap("b", "c"), 0); err != nil || v.Expires.IsZero() || !v.Expires.Equal(written.Expires) {
+		if v, _ := c.client.SetValue(t.Context(), "x", swap("b", "c"), 0); err != nil || v.Expires.IsZero() || !v.Expires.Equal(written.Expires) {
 			t.Errorf("the value expires at %v, but the write returned %v and %v", v.Expires, written.Expires, err)
 		}
 		sleep(15 * time.Second)
-		s.wantValue("", nil)(s.client.Value(t.Context(), "x", 0))
+		c.wantValue("", nil)(c.client.Value(t.Context(), "x", 0))
 	})
 }
 
 func TestConcurrentSwapsLoseNoIncrement(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
 				seen, err := status.Value{}, error(status.CodeValueMismatch)
 				for errors.Is(err, status.CodeValueMismatch) {
 					count, _ := strconv.Atoi(string(seen.Data))
-					seen, err = s.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)
+					seen, err = c.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)
 				}
 			})
 		}
 		wg.Wait()
-		s.wantValue("8", nil)(s.client.Value(t.Context(), "x", 0))
+		c.wantValue("8", nil)(c.client.Value(t.Context(), "x", 0))
 	})
 }
 
 func TestOnlyTheHolderWritesAValue(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		ctx, lease := t.Context(), s.lock(client.Options{})
-		s.wantValue("a", nil)(lease.SetValue(ctx, swap("", "a")))
-		s.wantValue("a", status.CodeValueMismatch)(lease.SetValue(ctx, swap("", "b")))
-		s.wantValue("", status.CodeBusy)(s.client.SetValue(ctx, "x", swap("a", "b"), 2*bodyTimeout))
-		s.wantValue("", status.CodeBusy)(s.client.Value(ctx, "x", 2*bodyTimeout))
-		s.wantValue("a", nil)(s.client.PeekValue(ctx, "x"))
-		s.restart()
-		s.wantValue("a", nil)(lease.Value(ctx))
-		s.unlock(lease)
-		s.wantValue("", status.CodeLost)(lease.SetValue(ctx, swap("a", "b")))
-		s.wantValue("a", nil)(s.client.Value(ctx, "x", 0))
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		ctx, lease := t.Context(), c.lock(client.Options{})
+		c.wantValue("a", nil)(lease.SetValue(ctx, swap("", "a")))
+		c.wantValue("a", status.CodeValueMismatch)(lease.SetValue(ctx, swap("", "b")))
+		c.wantValue("", status.CodeBusy)(c.client.SetValue(ctx, "x", swap("a", "b"), 2*bodyTimeout))
+		c.wantValue("", status.CodeBusy)(c.client.Value(ctx, "x", 2*bodyTimeout))
+		c.wantValue("a", nil)(c.client.PeekValue(ctx, "x"))
+		c.restart()
+		c.wantValue("a", nil)(lease.Value(ctx))
+		c.unlock(lease)
+		c.wantValue("", status.CodeLost)(lease.SetValue(ctx, swap("a", "b")))
+		c.wantValue("a", nil)(c.client.Value(ctx, "x", 0))
 	})
 }
 
 func TestValuesNeedStateDirectories(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		if _, err := s.client.SetValue(t.Context(), "x", swap("", "a"), 0); status.CodeOf(err) != status.CodeNoStorage {
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		if _, err := c.client.SetValue(t.Context(), "x", swap("", "a"), 0); status.CodeOf(err) != status.CodeNoStorage {
 			t.Errorf("got %v, want the code %s", err, status.CodeNoStorage)
 		}
 	})
 }
 
 func TestValuesNeedAQuorum(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		s.cluster.Links().Isolate("n01")
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.nodes.Links().Isolate("n01")
 		sleep(testTTL)
-		_, peekErr := s.client.PeekValue(t.Context(), "x")
-		_, writeErr := s.client.SetValue(t.Context(), "x", swap("", "a"), time.Second)
-		_, jobsErr := s.client.Jobs(t.Context(), "")
+		_, peekErr := c.client.PeekValue(t.Context(), "x")
+		_, writeErr := c.client.SetValue(t.Context(), "x", swap("", "a"), time.Second)
+		_, jobsErr := c.client.Jobs(t.Context(), "")
 		for i, err := range []error{peekErr, writeErr, jobsErr} {
 			if status.CodeOf(err) != status.CodeNoQuorum {
 				t.Errorf("call %d: got %v, want the code %s", i, err, status.CodeNoQuorum)
@@ -185,7 +185,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 	put := func(target, body string) string {
 		return http.MethodPut + strings.TrimPrefix(post(target, body), http.MethodPost)
 	}
-	inWorld(t, 0, func(t *testing.T, w *world) { // The fake node panics if a request reaches its values.
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) { // The fake node panics if a request reaches its values.
 		for request, want := range map[string]string{
 			put("x/value", ""):                               "data is missing",
 			put("x/value", `{"data":"not base64"}`):          "strings in base64",
@@ -202,7 +202,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 			get(locksPath + "x/value?settled=true"):          "Lease-Secret",
 			post("x/begin", "{}"):                            "is not a period",
 		} {
-			if status, body := w.raw(request); status/100 != 4 || !strings.Contains(body, want) {
+			if status, body := s.listener.raw(request); status/100 != 4 || !strings.Contains(body, want) {
 				t.Errorf("%.120q: got %d %s, want a refusal with %q", request, status, body, want)
 			}
 		}
@@ -211,7 +211,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 
 // No call waits for a token that cannot come.
 func TestTokensNeedStateDirectories(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		began := time.Now()
 		wantRefusal := func(call string, err error) {
 			t.Helper()
@@ -219,15 +219,15 @@ func TestTokensNeedStateDirectories(t *testing.T) {
 				t.Errorf("%s: got %v, want the code %s and what to set", call, err, status.CodeNoStorage)
 			}
 		}
-		_, err := s.server.acquire(t.Context(), "x", &wire.AcquireRequest{Token: true, WaitMS: 1000}, false)
+		_, err := c.server.acquire(t.Context(), "x", &wire.AcquireRequest{Token: true, WaitMS: 1000}, false)
 		wantRefusal("acquire", err)
-		lease, err := s.client.TryLock(t.Context(), "x", client.Options{PrefetchToken: true})
+		lease, err := c.client.TryLock(t.Context(), "x", client.Options{PrefetchToken: true})
 		if err != nil {
 			t.Fatalf("the refused call has not released the lock: %v", err)
 		}
 		_, err = lease.Token(t.Context())
 		wantRefusal("Token", err)
-		s.unlock(lease)
+		c.unlock(lease)
 		if took := time.Since(began); took > testTTL/30 {
 			t.Errorf("the calls took %v, want only the round trips of the locks", took)
 		}
