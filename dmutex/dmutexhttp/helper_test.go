@@ -26,8 +26,8 @@ const (
 	ttl   = 15 * time.Second
 )
 
-// site is the HTTP API of n01 in a cluster of three members, in virtual time.
-type site struct {
+// embeddedAPI adds a handler and its callers to the node n01 of a cluster, as a program would.
+type embeddedAPI struct {
 	t       *testing.T
 	cluster *dmutextest.Cluster
 	node    *dmutex.Node
@@ -59,69 +59,75 @@ func (b *logBuffer) String() string {
 	return b.text.String()
 }
 
-// atSite runs f with a handler that is not served yet. The bubble fails if a goroutine remains
-// after the cluster has closed.
-func atSite(t *testing.T, opts dmutexhttp.Options, f func(t *testing.T, s *site)) {
+// withAPI runs f with a handler that is not served yet, in a cluster of three members and in virtual
+// time. The bubble fails if a goroutine remains after the cluster has closed.
+func withAPI(t *testing.T, opts dmutexhttp.Options, f func(t *testing.T, api *embeddedAPI)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{t: t, log: new(logBuffer)}
-		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
+		log := new(logBuffer)
+		cluster := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL = ttl
 			if name == "n01" {
-				cfg.Slog = slog.New(slog.NewTextHandler(s.log, nil))
+				cfg.Slog = slog.New(slog.NewTextHandler(log, nil))
 			}
 			return cfg
 		}})
-		s.node = s.cluster.Node("n01")
-		var err error
-		if s.handler, err = dmutexhttp.NewHandler(s.node, opts); err != nil {
-			t.Fatal(err)
-		}
-		machine := lab.NewTCPNetwork(1, "host").Machine("host")
-		process := machine.Start()
-		s.dial = process.Dial
-		s.listen = func(port uint16) net.Listener {
-			l, err := process.Listen("tcp", machine.Addr(port))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return l
-		}
-		s.client = &http.Client{Transport: &http.Transport{DialContext: s.dial}}
-		defer s.client.CloseIdleConnections()
-		f(t, s)
+		api := newEmbeddedAPI(t, cluster, opts)
+		api.log = log
+		defer api.client.CloseIdleConnections()
+		f(t, api)
 	})
 }
 
+func newEmbeddedAPI(t *testing.T, cluster *dmutextest.Cluster, opts dmutexhttp.Options) *embeddedAPI {
+	api := &embeddedAPI{t: t, cluster: cluster, node: cluster.Node("n01")}
+	var err error
+	if api.handler, err = dmutexhttp.NewHandler(api.node, opts); err != nil {
+		t.Fatal(err)
+	}
+	machine := lab.NewTCPNetwork(1, "host").Machine("host")
+	process := machine.Start()
+	api.dial = process.Dial
+	api.listen = func(port uint16) net.Listener {
+		l, err := process.Listen("tcp", machine.Addr(port))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return l
+	}
+	api.client = &http.Client{Transport: &http.Transport{DialContext: api.dial}}
+	return api
+}
+
 // bothWays runs f with a handler that has its own listener, and with one that is mounted.
-func bothWays(t *testing.T, f func(t *testing.T, s *site)) {
+func bothWays(t *testing.T, f func(t *testing.T, api *embeddedAPI)) {
 	t.Helper()
-	for name, serve := range map[string]func(*site){
-		"Serve":     (*site).serve,
-		"ServeHTTP": func(s *site) { s.addr = s.mount(80, &http.Server{Handler: s.handler}) },
+	for name, serve := range map[string]func(*embeddedAPI){
+		"Serve":     (*embeddedAPI).serve,
+		"ServeHTTP": func(api *embeddedAPI) { api.addr = api.mount(80, &http.Server{Handler: api.handler}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			atSite(t, dmutexhttp.Options{Tokens: []string{token}}, func(t *testing.T, s *site) {
-				serve(s)
-				f(t, s)
+			withAPI(t, dmutexhttp.Options{Tokens: []string{token}}, func(t *testing.T, api *embeddedAPI) {
+				serve(api)
+				f(t, api)
 			})
 		})
 	}
 }
 
-func (s *site) serve() {
-	l := s.listen(7980)
-	s.addr = l.Addr().String()
-	s.served = make(chan error, 1)
-	go func() { s.served <- s.handler.Serve(l) }()
+func (api *embeddedAPI) serve() {
+	l := api.listen(7980)
+	api.addr = l.Addr().String()
+	api.served = make(chan error, 1)
+	go func() { api.served <- api.handler.Serve(l) }()
 }
 
 // mount runs a server of the program until the test ends, and returns its address.
-func (s *site) mount(port uint16, server *http.Server) string {
-	l := s.listen(port)
+func (api *embeddedAPI) mount(port uint16, server *http.Server) string {
+	l := api.listen(port)
 	go server.Serve(l)
-	s.t.Cleanup(func() {
+	api.t.Cleanup(func() {
 		_ = server.Close()
 		time.Sleep(time.Second) // net/http lingers on a connection with an unread body.
 	})
@@ -140,17 +146,17 @@ type reply struct {
 }
 
 // call sends a request with the token. Each header is a name and a value, separated by ": ".
-func (s *site) call(method, path, body string, headers ...string) reply {
-	request, err := http.NewRequestWithContext(s.t.Context(), method, "http://"+s.addr+path, strings.NewReader(body))
+func (api *embeddedAPI) call(method, path, body string, headers ...string) reply {
+	request, err := http.NewRequestWithContext(api.t.Context(), method, "http://"+api.addr+path, strings.NewReader(body))
 	if err != nil {
-		s.t.Fatal(err)
+		api.t.Fatal(err)
 	}
 	request.Header.Set("Authorization", "Bearer "+token)
 	for _, header := range headers {
 		name, value, _ := strings.Cut(header, ": ")
 		request.Header.Set(name, value)
 	}
-	response, err := s.client.Do(request)
+	response, err := api.client.Do(request)
 	if err != nil {
 		return reply{text: err.Error()}
 	}
@@ -162,19 +168,19 @@ func (s *site) call(method, path, body string, headers ...string) reply {
 }
 
 // want is like call, but requires a status.
-func (s *site) want(status int, method, path, body string, headers ...string) reply {
-	s.t.Helper()
-	r := s.call(method, path, body, headers...)
+func (api *embeddedAPI) want(status int, method, path, body string, headers ...string) reply {
+	api.t.Helper()
+	r := api.call(method, path, body, headers...)
 	if r.status != status {
-		s.t.Fatalf("%s %s: got %d %.300s, want %d", method, path, r.status, r.text, status)
+		api.t.Fatalf("%s %s: got %d %.300s, want %d", method, path, r.status, r.text, status)
 	}
 	return r
 }
 
 // start makes a call in the background, and waits until it blocks.
-func (s *site) start(method, path, body string) <-chan reply {
+func (api *embeddedAPI) start(method, path, body string) <-chan reply {
 	result := make(chan reply, 1)
-	go func() { result <- s.call(method, path, body) }()
+	go func() { result <- api.call(method, path, body) }()
 	time.Sleep(100 * time.Millisecond)
 	return result
 }
@@ -182,7 +188,7 @@ func (s *site) start(method, path, body string) <-chan reply {
 func (r reply) with(fields string) string { return fmt.Sprintf(`{"secret":%q%s}`, r.Secret, fields) }
 
 // isFree reports whether another member can acquire a lock at once.
-func (s *site) isFree(name string) bool {
-	lease, err := s.cluster.Node("n02").Mutex(name).TryLock(s.t.Context())
+func (api *embeddedAPI) isFree(name string) bool {
+	lease, err := api.cluster.Node("n02").Mutex(name).TryLock(api.t.Context())
 	return err == nil && lease.Unlock() == nil
 }

@@ -49,9 +49,15 @@ func TestAddresses(t *testing.T) {
 
 func TestNamesStandForAllTheirAgents(t *testing.T) {
 	named := Config{Addr: "n:7980"}
-	resolve := func(w *world) { w.returns(w.Resolve(w.ctx)) }
-	resolveAt := func(ms time.Duration) func(*world) {
-		return func(w *world) { resolve(w); w.sleepUntil(ms); resolve(w); w.sleepUntil(ms + 1); resolve(w) }
+	resolve := func(sc *scriptedClient) { sc.returns(sc.Resolve(sc.ctx)) }
+	resolveAt := func(ms time.Duration) func(*scriptedClient) {
+		return func(sc *scriptedClient) {
+			resolve(sc)
+			sc.sleepUntil(ms)
+			resolve(sc)
+			sc.sleepUntil(ms + 1)
+			resolve(sc)
+		}
 	}
 	play(t, []scenario{
 		{"only the first call waits, and an answer remains until there is a new one", named, statusAt(0, 32999, 33000, 63000, 64000), `
@@ -98,16 +104,16 @@ func TestNamesStandForAllTheirAgents(t *testing.T) {
 			0 lookup slow -> silent
 			500 A x/acquire {secret:s1,poll_ms:2000} -> busy
 			500 = busy ErrBusy`},
-		{"Resolve waits for 30 s", named, func(w *world) { _, err := w.Resolve(w.ctx); w.returns(os.IsTimeout(errors.Unwrap(err))) }, `
+		{"Resolve waits for 30 s", named, func(sc *scriptedClient) { _, err := sc.Resolve(sc.ctx); sc.returns(os.IsTimeout(errors.Unwrap(err))) }, `
 			0 lookup n -> after 31000 unknown
 			30000 = true`},
-		{"the client uses 64 agents at most", Config{Addr: strings.Repeat(addrA+",", 63) + "n:1"}, func(w *world) { ips, _ := w.Resolve(w.ctx); w.returns(len(ips)) }, `
+		{"the client uses 64 agents at most", Config{Addr: strings.Repeat(addrA+",", 63) + "n:1"}, func(sc *scriptedClient) { ips, _ := sc.Resolve(sc.ctx); sc.returns(len(ips)) }, `
 			0 lookup n -> A B
 			0 = 64`},
 		{"Lock retries the lookup and reports its error", named, tryLock, `
 			0-1000/500 lookup n -> unknown
 			1000 = unreachable(n:7980, no such host)`},
-		{"a silent name server is reported, and a lookup outlasts the call", named, func(w *world) { statusAt(0, 0)(w); lock(Options{})(w); w.sleepUntil(7001); resolve(w) }, `
+		{"a silent name server is reported, and a lookup outlasts the call", named, func(sc *scriptedClient) { statusAt(0, 0)(sc); lock(Options{})(sc); sc.sleepUntil(7001); resolve(sc) }, `
 			0 lookup n -> after 7000 A
 			5000 = unreachable(n:7980, lookup n: the name server does not answer)
 			5500 cancel
@@ -165,7 +171,7 @@ func TestTLSFailuresAreFinalAndNameTheirRemedy(t *testing.T) {
 			0 B dial -> tls
 			0 B x/acquire Host=agent:7980 ... -> busy
 			0 = busy ErrBusy`},
-		{"another agent may recover", secure(two.Addr), func(w *world) { _, err := w.Status(w.ctx); w.returns(err, err.Error()) }, `
+		{"another agent may recover", secure(two.Addr), func(sc *scriptedClient) { _, err := sc.Status(sc.ctx); sc.returns(err, err.Error()) }, `
 			0 B dial -> refused
 			0 = unreachable(B, connection refused) no agent answers at B: connection refused; cannot connect to the agent at A: ...`},
 	})

@@ -16,22 +16,22 @@ import (
 
 // The tests with a real agent are in dmutex/x/api/server.
 
-func getStatus(w *world) { _, err := w.Status(w.ctx); w.returns(err) }
+func getStatus(sc *scriptedClient) { _, err := sc.Status(sc.ctx); sc.returns(err) }
 
 func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 	play(t, []scenario{
-		{"each call has its route, and escapes names", one, func(w *world) {
-			w.Inspect(w.ctx, Query{})
-			w.Inspect(w.ctx, Query{Lock: "a&", Prefix: "b", Limit: 3})
-			w.History(w.ctx)
-			w.InspectLock(w.ctx, "a/b c")
-			w.InspectLock(w.ctx, ".")
-			w.PeekValue(w.ctx, "..")
-			w.Jobs(w.ctx, "a&")
-			w.returns(w.ForceUnlock(w.ctx, "x", "i", "me"))
+		{"each call has its route, and escapes names", one, func(sc *scriptedClient) {
+			sc.Inspect(sc.ctx, Query{})
+			sc.Inspect(sc.ctx, Query{Lock: "a&", Prefix: "b", Limit: 3})
+			sc.History(sc.ctx)
+			sc.InspectLock(sc.ctx, "a/b c")
+			sc.InspectLock(sc.ctx, ".")
+			sc.PeekValue(sc.ctx, "..")
+			sc.Jobs(sc.ctx, "a&")
+			sc.returns(sc.ForceUnlock(sc.ctx, "x", "i", "me"))
 			for range 3 {
-				job, err := w.Job(w.ctx, "a&")
-				w.returns(job.Name, err)
+				job, err := sc.Job(sc.ctx, "a&")
+				sc.returns(job.Name, err)
 			}
 		}, `
 			0 A GET /v1/cluster?lock=&prefix= -> ok
@@ -69,7 +69,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			1 A GET /readyz -> 503 <html>
 			1 B GET /readyz -> 504 <html>
 			1 = unreachable(A, a proxy answered with 503 X; check the agent behind it)`},
-		{"a gateway needs no port, and may have a path", Config{Addr: "http://127.0.0.1/a%2Fb/"}, func(w *world) { w.InspectLock(w.ctx, "c/d") }, `
+		{"a gateway needs no port, and may have a path", Config{Addr: "http://127.0.0.1/a%2Fb/"}, func(sc *scriptedClient) { sc.InspectLock(sc.ctx, "c/d") }, `
 			0 127.0.0.1:80 GET /a%2Fbc%2Fd Host=127.0.0.1 -> ok`},
 		{"the first agent that is ready receives the call, and a silent one comes last for 5 s", three, statusAt(0, 5199, 5200), `
 			0 A GET /readyz -> silent
@@ -97,7 +97,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			0 A dial -> refused
 			0 B dial -> refused
 			0 = unreachable(A, connection refused)`},
-		{"a connection is reused until it is idle for 30 s or Close is called", one, func(w *world) { statusAt(0, 1, 40000)(w); w.Close() }, `
+		{"a connection is reused until it is idle for 30 s or Close is called", one, func(sc *scriptedClient) { statusAt(0, 1, 40000)(sc); sc.Close() }, `
 			0-40000/40000 A dial -> keepalive
 			0-1/1 A GET /v1/status -> ok
 			0-1/1 = <nil>
@@ -106,11 +106,11 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			40000 = <nil>
 			40000 A closed`},
 		{
-			"concurrent calls keep their connections", one, func(w *world) { go getStatus(w); go getStatus(w); getStatus(w) },
+			"concurrent calls keep their connections", one, func(sc *scriptedClient) { go getStatus(sc); go getStatus(sc); getStatus(sc) },
 			strings.Repeat("0 A dial -> keepalive\n", 3) + strings.Repeat("0 A GET /v1/status -> after 1 ok\n1 = <nil>\n30001 A closed\n", 3),
 		},
 		{"a response may be large", one, getStatus, "0 = <nil>\n0 A GET /v1/status -> 200 " + strings.Repeat(" ", 1<<17) + "{}"},
-		{"a request is repeated if the agent has just closed an idle connection", one, func(w *world) { getStatus(w); w.returns(w.ForceUnlock(w.ctx, "x", "i", "me")) }, `
+		{"a request is repeated if the agent has just closed an idle connection", one, func(sc *scriptedClient) { getStatus(sc); sc.returns(sc.ForceUnlock(sc.ctx, "x", "i", "me")) }, `
 			0 A dial -> keepalive
 			0 A GET /v1/status -> ok
 			0 = <nil>
@@ -121,25 +121,25 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 }
 
 // statusAt calls Status at each of the times, or as soon as the previous call has returned.
-func statusAt(times ...time.Duration) func(*world) {
-	return func(w *world) {
+func statusAt(times ...time.Duration) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
 		for _, ms := range times {
-			w.sleepUntil(ms)
-			getStatus(w)
+			sc.sleepUntil(ms)
+			getStatus(sc)
 		}
 	}
 }
 
 // watch reports the first n results of Watch.
-func watch(n int) func(*world) {
-	return func(w *world) {
-		for holders, err := range w.Watch(w.ctx, "x") {
-			w.report("yield", len(holders), err)
+func watch(n int) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
+		for holders, err := range sc.Watch(sc.ctx, "x") {
+			sc.report("yield", len(holders), err)
 			if n--; n == 0 {
 				break
 			}
 		}
-		w.returns()
+		sc.returns()
 	}
 }
 
@@ -199,7 +199,7 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		"SetValue":  {holds + releases, func(ctx context.Context, c *Client) error { return second(c.SetValue(ctx, "x", Write{}, 0)) }},
 		"ForgetJob": {holds + releases, func(ctx context.Context, c *Client) error { return c.ForgetJob(ctx, "x", 0) }},
 	} {
-		scenarios = append(scenarios, scenario{name, one, func(w *world) { w.returns(test.call(w.ctx, w.Client)) }, test.script})
+		scenarios = append(scenarios, scenario{name, one, func(sc *scriptedClient) { sc.returns(test.call(sc.ctx, sc.Client)) }, test.script})
 		if strings.HasPrefix(test.script, acquired) {
 			scenarios = append(scenarios, scenario{name + " in the queue", one, scenarios[len(scenarios)-1].call, withdraws})
 		}
@@ -214,11 +214,11 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		"GiveUp":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
 		"Unlock":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
 	} {
-		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(w *world, l *Lease) { w.returns(test.call(w.ctx, l)) }), test.script})
+		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.returns(test.call(sc.ctx, l)) }), test.script})
 	}
 	play(t, append(scenarios,
 		scenario{"a probe", two, getStatus, hangs},
-		scenario{"Resolve", Config{Addr: "n:1"}, func(w *world) { w.returns(second(w.Resolve(w.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
+		scenario{"Resolve", Config{Addr: "n:1"}, func(sc *scriptedClient) { sc.returns(second(sc.Resolve(sc.ctx))) }, "0 lookup n -> silent\n10 cancel\n10 = stop"},
 		scenario{"a repeated acquire", two, tryLock, "0 A x/acquire ... -> hangup" + strings.Replace(withdraws, "A ...", "A x/acquire ...", 1)},
 		scenario{"the pause after an invalid lease", one, tryLock, "0 A ... -> lease valid_ms:0\n10 cancel\n10 A ... -> ok\n10 = stop"},
 		scenario{"the pause of Watch", one, watch(9), "0 A ... -> closed\n0 yield 0 closed\n10 cancel\n10 ="},

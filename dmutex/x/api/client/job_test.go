@@ -10,7 +10,7 @@ import (
 )
 
 func TestFinishJobRetriesWhileTheLeaseLasts(t *testing.T) {
-	finish := hold(Options{}, func(w *world, l *Lease) { w.returns(l.FinishJob(w.ctx, errors.New("broken"))) })
+	finish := hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.returns(l.FinishJob(sc.ctx, errors.New("broken"))) })
 	const held = acquired + ` valid_ms:40000
 		25 A x/watch ... -> not_held reason:"unknown"`
 	play(t, []scenario{

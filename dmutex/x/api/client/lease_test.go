@@ -14,17 +14,17 @@ import (
 
 var process = wire.Process{PID: 7, Start: 8}
 
-func (w *world) sleepUntil(ms time.Duration) {
+func (sc *scriptedClient) sleepUntil(ms time.Duration) {
 	time.Sleep(time.Until(epoch.Add(ms * time.Millisecond)))
 }
 
 // hold acquires x and calls work. It reports the end of the lease until work returns, and then
 // drops the lease without a request.
-func hold(opts Options, work func(*world, *Lease)) func(*world) {
-	return func(w *world) {
-		l, _ := w.Lock(w.ctx, "x", opts)
-		stop := context.AfterFunc(l.Context(), func() { w.report("ended:", context.Cause(l.ctx)) })
-		work(w, l)
+func hold(opts Options, work func(*scriptedClient, *Lease)) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
+		l, _ := sc.Lock(sc.ctx, "x", opts)
+		stop := context.AfterFunc(l.Context(), func() { sc.report("ended:", context.Cause(l.ctx)) })
+		work(sc, l)
 		synctest.Wait()
 		stop()
 		l.lose(nil)
@@ -32,10 +32,10 @@ func hold(opts Options, work func(*world, *Lease)) func(*world) {
 }
 
 // idle holds x until the given time, and reports the renewals and the state at that time.
-func idle(opts Options, until time.Duration) func(*world) {
-	return func(w *world) {
-		opts.OnRenewal = func(err error) { w.report("OnRenewal", err) }
-		hold(opts, func(w *world, l *Lease) { w.sleepUntil(until); w.returns(l.Deadline(), l.Remaining()) })(w)
+func idle(opts Options, until time.Duration) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
+		opts.OnRenewal = func(err error) { sc.report("OnRenewal", err) }
+		hold(opts, func(sc *scriptedClient, l *Lease) { sc.sleepUntil(until); sc.returns(l.Deadline(), l.Remaining()) })(sc)
 	}
 }
 
@@ -91,10 +91,10 @@ func TestLeaseRenewsItself(t *testing.T) {
 			1025 OnRenewal unreachable(A, 1.02s)
 			1045 A x/watch {secret:L} -> silent
 			1100 = 1m0s 58.9s`},
-		{"it describes itself, and reports draining", two, hold(Options{}, func(w *world, l *Lease) {
+		{"it describes itself, and reports draining", two, hold(Options{}, func(sc *scriptedClient, l *Lease) {
 			<-l.StepDownRequested()
-			w.returns(l.Name(), l.ID(), l.Slot(), l.Agent(), l.TTL(), l.Context().Value(epoch))
-			w.sleepUntil(37)
+			sc.returns(l.Name(), l.ID(), l.Slot(), l.Agent(), l.TTL(), l.Context().Value(epoch))
+			sc.sleepUntil(37)
 		}), `
 			0 A x/acquire ... -> closed
 			0 B x/acquire ... -> lease id:"i",slot:2
@@ -124,7 +124,7 @@ func TestLeaseEnds(t *testing.T) {
 			1672 A x/watch ... -> silent
 			2025 ended: lost expired ErrLost
 			9000 = 2.025s 0s`},
-		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(w *world, _ *Lease) { w.sleepUntil(9000) }), acquired + ` valid_ms:2000
+		{"at the deadline on Config.Clock if the agent has forgotten it", slow, hold(Options{}, func(sc *scriptedClient, _ *Lease) { sc.sleepUntil(9000) }), acquired + ` valid_ms:2000
 			25 A x/watch ... -> not_held reason:"unknown"
 			4000 ended: lost expired ErrLost`},
 		{"not at the deadline if it is supervised", one, idle(Options{Process: process}, 9000), acquired + ` valid_ms:2000
@@ -134,7 +134,7 @@ func TestLeaseEnds(t *testing.T) {
 		{"when Remaining is called after a pause", paused, idle(Options{}, 21), acquired + `
 			21 ended: lost expired ErrLost
 			21 = 1m0s 0s`},
-		{"when Unlock is called after a pause", paused, hold(Options{}, func(w *world, l *Lease) { w.sleepUntil(21); unlock(w, l) }), acquired + `
+		{"when Unlock is called after a pause", paused, hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.sleepUntil(21); unlock(sc, l) }), acquired + `
 			21 ended: lost expired ErrLost
 			21 A x/release {secret:L} -> ok
 			21 = lost expired ErrLost`},
@@ -164,13 +164,13 @@ func TestAgentsClockIsTrustedOnlyIfItMatchesTheClients(t *testing.T) {
 	}
 }
 
-func unlock(w *world, l *Lease) { w.returns(l.Unlock(w.ctx)) }
+func unlock(sc *scriptedClient, l *Lease) { sc.returns(l.Unlock(sc.ctx)) }
 
 func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 	const unlocked = "\n0 ended: dmutex: lock was unlocked"
 	const sameHost = acquired + " deadline_ns:1,now_ns:-1"
 	play(t, []scenario{
-		{"it releases once", one, hold(Options{}, func(w *world, l *Lease) { w.returns(l.GiveUp(w.ctx, errors.New("hung")), l.Unlock(w.ctx)) }), acquired + unlocked + `
+		{"it releases once", one, hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.returns(l.GiveUp(sc.ctx, errors.New("hung")), l.Unlock(sc.ctx)) }), acquired + unlocked + `
 			0 A x/release {secret:L,detail:hung,gave_up:true} -> ok
 			0 = <nil> dmutex: lock was unlocked`},
 		{"a lost response is no loss of the lock", one, hold(Options{}, unlock), resumable + unlocked + watching + `
@@ -212,9 +212,9 @@ func TestUnlockReportsWhetherTheLockWasHeld(t *testing.T) {
 }
 
 func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
-	token := hold(Options{}, func(w *world, l *Lease) { w.returns(l.Token(w.ctx)) })
+	token := hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.returns(l.Token(sc.ctx)) })
 	play(t, []scenario{
-		{"a known token needs no call and no context", one, hold(Options{}, func(w *world, l *Lease) { w.sleepUntil(27); w.returns(l.Token(w.ctx)) }), acquired + ` token:"9"
+		{"a known token needs no call and no context", one, hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.sleepUntil(27); sc.returns(l.Token(sc.ctx)) }), acquired + ` token:"9"
 			10 cancel
 			25 A x/watch ... -> lease
 			27 = 9 <nil>`},
@@ -231,8 +231,8 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 			0 A x/watch ... -> closed
 			10 ended: lost expired ErrLost
 			10 = 0 lost expired ErrLost`},
-		{"Register retries until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.Register(w.ctx, wire.Command{Group: process}))
+		{"Register retries until the context is done", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			sc.returns(l.Register(sc.ctx, wire.Command{Group: process}))
 		}), acquired + watching + `
 			0-50/50 A x/watch {secret:L,command:{group:{pid:7,start:8},guard:{pid:0,start:0}}} -> overloaded
 			60 cancel
@@ -240,13 +240,13 @@ func TestTokenAndRegisterWaitForTheAgent(t *testing.T) {
 	})
 }
 
-func monitor(w *world, l *Lease) {
-	w.sleepUntil(5)
-	conn, err := l.Monitor(w.ctx)
-	if w.sleepUntil(20); err == nil {
+func monitor(sc *scriptedClient, l *Lease) {
+	sc.sleepUntil(5)
+	conn, err := l.Monitor(sc.ctx)
+	if sc.sleepUntil(20); err == nil {
 		defer conn.Close()
 	}
-	w.returns(fmt.Sprintf("%T", conn), err, l.Deadline())
+	sc.returns(fmt.Sprintf("%T", conn), err, l.Deadline())
 }
 
 func TestMonitorReturnsTheSocketOfALongWatch(t *testing.T) {
@@ -269,13 +269,19 @@ func TestMonitorReturnsTheSocketOfALongWatch(t *testing.T) {
 	})
 }
 
-func setValue(write Write) func(*world) {
-	return func(w *world) { v, err := w.SetValue(w.ctx, "x", write, 0); w.returns(string(v.Data), err) }
+func setValue(write Write) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
+		v, err := sc.SetValue(sc.ctx, "x", write, 0)
+		sc.returns(string(v.Data), err)
+	}
 }
 
 func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 	const released = "\n0 A x/release {secret:L} -> ok"
-	value := func(w *world) { v, err := w.Value(w.ctx, "x", time.Minute); w.returns(string(v.Data), err) }
+	value := func(sc *scriptedClient) {
+		v, err := sc.Value(sc.ctx, "x", time.Minute)
+		sc.returns(string(v.Data), err)
+	}
 	at := func(second int) time.Time { return epoch.Add(time.Duration(second) * time.Second) }
 	play(t, []scenario{
 		{"Value acquires, reads and releases", one, value, `
@@ -313,11 +319,11 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 		{"a write is never repeated", two, setValue(Write{}), resumable + released + `
 			0 A PUT x/value ... -> closed
 			0 =  closed`},
-		{"calls run one at a time, for 15 s at most, however short the TTL is", one, hold(Options{}, func(w *world, l *Lease) {
-			read := func(ctx context.Context) { _, err := l.Value(ctx); w.returns(err) }
+		{"calls run one at a time, for 15 s at most, however short the TTL is", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			read := func(ctx context.Context) { _, err := l.Value(ctx); sc.returns(err) }
 			go read(context.Background())
-			w.sleepUntil(1)
-			read(w.ctx)
+			sc.sleepUntil(1)
+			read(sc.ctx)
 			read(context.Background())
 		}), acquired + ` ttl_ms:256
 			0 A GET x/value Lease-Secret=L Lease-Sequence=1 -> silent
@@ -327,30 +333,30 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			15500 = unreachable(A, 15.5s)
 			15500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
 			15500 = <nil>`},
-		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(w *world, l *Lease) {
-			check, err := l.BeginJob(w.ctx, wire.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
-			w.returns(check.Run, err)
+		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			check, err := l.BeginJob(sc.ctx, wire.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
+			sc.returns(check.Run, err)
 		}), resumable + watching + `
 			0 A x/begin Lease-Secret=L Lease-Sequence=1 {period:daily,asked:2000-01-01T00:00:01Z,now:2000-01-01T00:00:02Z} -> closed
 			50 A x/begin Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
 			50 A x/begin Lease-Secret=L Lease-Sequence=3 ... -> ok run:true
 			50 = true <nil>`},
-		{"BeginJob starts over only until the context is done", one, hold(Options{}, func(w *world, l *Lease) {
-			_, err := l.BeginJob(w.ctx, wire.BeginRequest{})
-			w.returns(err)
+		{"BeginJob starts over only until the context is done", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			_, err := l.BeginJob(sc.ctx, wire.BeginRequest{})
+			sc.returns(err)
 		}), resumable + `
 			0 A x/begin ... -> closed
 			10 cancel
 			10 = closed`},
-		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(w *world, l *Lease) {
-			w.returns(l.ForgetJob(w.ctx))
-			_, err := l.BeginJob(w.ctx, wire.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
-			w.returns(err)
+		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			sc.returns(l.ForgetJob(sc.ctx))
+			_, err := l.BeginJob(sc.ctx, wire.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
+			sc.returns(err)
 		}), resumable + `
 			0-1/1 A x/forget ... -> after 1 out_of_order
 			2 = out_of_order
 			2 = json: ...`},
-		{"ForgetJob acquires, deletes and releases", one, func(w *world) { w.returns(w.ForgetJob(w.ctx, "x", time.Second)) }, released + `
+		{"ForgetJob acquires, deletes and releases", one, func(sc *scriptedClient) { sc.returns(sc.ForgetJob(sc.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage
 			0 = no_storage`},

@@ -9,23 +9,25 @@ import (
 )
 
 // lock and tryLock acquire x, report the callbacks and the error, and unlock at once.
-func lock(opts Options) func(*world) {
-	return func(w *world) { w.finish(w.Lock(w.ctx, "x", w.observe(opts))) }
+func lock(opts Options) func(*scriptedClient) {
+	return func(sc *scriptedClient) { sc.finish(sc.Lock(sc.ctx, "x", sc.observe(opts))) }
 }
 
-func tryLock(w *world) { w.finish(w.TryLock(w.ctx, "x", Options{MaxWait: time.Hour, Brief: true})) }
+func tryLock(sc *scriptedClient) {
+	sc.finish(sc.TryLock(sc.ctx, "x", Options{MaxWait: time.Hour, Brief: true}))
+}
 
-func (w *world) observe(opts Options) Options {
-	opts.OnWaiting = func(info *status.Error) { w.report("OnWaiting", info.Holder) }
-	opts.OnRetry = func(err error) { w.report("OnRetry", err) }
+func (sc *scriptedClient) observe(opts Options) Options {
+	opts.OnWaiting = func(info *status.Error) { sc.report("OnWaiting", info.Holder) }
+	opts.OnRetry = func(err error) { sc.report("OnRetry", err) }
 	return opts
 }
 
-func (w *world) finish(l *Lease, err error) {
+func (sc *scriptedClient) finish(l *Lease, err error) {
 	if err == nil {
-		err = l.Unlock(w.ctx)
+		err = l.Unlock(sc.ctx)
 	}
-	w.returns(err)
+	sc.returns(err)
 }
 
 func TestLockWaitsInTheQueue(t *testing.T) {
@@ -72,7 +74,7 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			2000-3100/1100 OnWaiting
 			3100 A x/acquire {secret:s1,poll_ms:2000} -> after 499 busy
 			3599 = busy ErrBusy`},
-		{"each TryLock has its own secret and does not wait", one, func(w *world) { tryLock(w); tryLock(w) }, `
+		{"each TryLock has its own secret and does not wait", one, func(sc *scriptedClient) { tryLock(sc); tryLock(sc) }, `
 			0 A x/acquire {secret:s1,poll_ms:2000,brief:true} -> after 2000 waiting
 			2000 A x/acquire {secret:s1,... -> busy
 			2000 A x/acquire {secret:s2,... -> busy
@@ -210,7 +212,7 @@ func TestLockReleasesWhatItCannotUse(t *testing.T) {
 		{"TryLock makes no third request", one, tryLock, `
 			0-50/50 A x/acquire ... -> not_held reason:"expired"
 			50 = lost expired ErrLost`},
-		{"TryLockAll makes no third attempt", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
+		{"TryLockAll makes no third attempt", one, func(sc *scriptedClient) { sc.returns(sc.TryLockAll(sc.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0-10/10 A a/acquire ... -> lease valid_ms:10
 			0-10/10 A b/acquire ... -> silent
 			10-20/10 A b/release ... -> ok
@@ -270,7 +272,7 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 			0 OnRetry no_quorum
 			50 B x/acquire ... -> unauthorized
 			50 = unauthorized`},
-		{"concurrent calls skip no agent", three, func(w *world) { go tryLock(w); w.sleepUntil(1); tryLock(w) }, `
+		{"concurrent calls skip no agent", three, func(sc *scriptedClient) { go tryLock(sc); sc.sleepUntil(1); tryLock(sc) }, `
 			0-1/1 A x/acquire ... -> after 5 closed
 			5-6/1 B x/acquire ... -> busy
 			5-6/1 = busy ErrBusy`},
@@ -285,10 +287,10 @@ func TestLockTurnsToTheNextAgent(t *testing.T) {
 }
 
 // lockAll acquires a and b, reports the error, and unlocks at once.
-func lockAll(opts Options) func(*world) {
-	return func(w *world) {
-		leases, err := w.LockAll(w.ctx, map[string]Options{"b": opts, "a": opts})
-		w.returns(len(leases), err, leases.Unlock(w.ctx))
+func lockAll(opts Options) func(*scriptedClient) {
+	return func(sc *scriptedClient) {
+		leases, err := sc.LockAll(sc.ctx, map[string]Options{"b": opts, "a": opts})
+		sc.returns(len(leases), err, leases.Unlock(sc.ctx))
 	}
 }
 
@@ -308,7 +310,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A b/release {secret:L} -> after 5 not_held reason:"ttl"
 			10 A a/release {secret:L} -> after 5 ok
 			15 = 2 <nil> lost ttl ErrLost`},
-		{"TryLockAll releases after an error", one, func(w *world) { w.returns(w.TryLockAll(w.ctx, map[string]Options{"a": {}, "b": {}})) }, `
+		{"TryLockAll releases after an error", one, func(sc *scriptedClient) { sc.returns(sc.TryLockAll(sc.ctx, map[string]Options{"a": {}, "b": {}})) }, `
 			0 A a/acquire {secret:s1,poll_ms:2000} -> lease
 			0 A b/acquire {secret:s2,poll_ms:2000} -> busy
 			0 A a/release {secret:L} -> ok
@@ -324,7 +326,9 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 A a/release {secret:L} -> silent
 			25 A a/watch ... -> silent
 			1260 = 0 stop <nil>`},
-		{"all releases share one limit", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
+		{"all releases share one limit", one, func(sc *scriptedClient) {
+			sc.returns(sc.LockAll(sc.ctx, map[string]Options{"a": {}, "b": {}, "c": {}}))
+		}, `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease
 			0 A c/acquire ... -> silent
@@ -344,7 +348,9 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			1250 = 0 busy ErrBusy <nil>`},
 		{"it begins again if an earlier lock is lost", one, lockAll(Options{}), waitsForB + `
 			25 A a/watch ... -> after 2 not_held reason:"forced"` + restart},
-		{"it begins again if a lock other than the first is lost", one, func(w *world) { w.returns(w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}, "c": {}})) }, `
+		{"it begins again if a lock other than the first is lost", one, func(sc *scriptedClient) {
+			sc.returns(sc.LockAll(sc.ctx, map[string]Options{"a": {}, "b": {}, "c": {}}))
+		}, `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease valid_ms:10
 			0 A c/acquire ... -> silent
@@ -368,7 +374,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			0 A a/release {secret:L} -> ok
 			0 B a/acquire ... -> no_quorum
 			0 = 0 config_mismatch <nil>`},
-		{"it stays with its agent when another call turns away", two, func(w *world) { go lockAll(Options{})(w); w.sleepUntil(1); tryLock(w) }, `
+		{"it stays with its agent when another call turns away", two, func(sc *scriptedClient) { go lockAll(Options{})(sc); sc.sleepUntil(1); tryLock(sc) }, `
 			0 A a/acquire ... -> after 5 lease
 			1 A x/acquire ... -> no_quorum
 			1 B x/acquire ... -> busy
@@ -378,12 +384,12 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			55 A b/acquire ... -> busy
 			55 A a/release {secret:L} -> ok
 			55 = 0 busy ErrBusy <nil>`},
-		{"it needs a lock", one, func(w *world) { ls, err := w.LockAll(w.ctx, nil); w.returns(err, ls.Context().Err()) }, `
+		{"it needs a lock", one, func(sc *scriptedClient) { ls, err := sc.LockAll(sc.ctx, nil); sc.returns(err, ls.Context().Err()) }, `
 			0 = bad_request context canceled`},
-		{"the context ends with the first lease", one, func(w *world) {
-			leases, _ := w.LockAll(w.ctx, map[string]Options{"a": {}, "b": {}})
+		{"the context ends with the first lease", one, func(sc *scriptedClient) {
+			leases, _ := sc.LockAll(sc.ctx, map[string]Options{"a": {}, "b": {}})
 			<-leases.Context().Done()
-			w.returns(context.Cause(leases.Context()), leases.Context().Value(epoch), leases[0].Unlock(w.ctx))
+			sc.returns(context.Cause(leases.Context()), leases.Context().Value(epoch), leases[0].Unlock(sc.ctx))
 		}, `
 			0 A a/acquire ... -> lease
 			0 A b/acquire ... -> lease valid_ms:10

@@ -46,11 +46,11 @@ import (
 //	A closed            The client closes a connection that the agent has kept alive.
 //	lookup NAME         A query to the name server: a list of agents, unknown or silent.
 //	cancel              The script cancels the context of the call, with the cause "stop".
-//	= RESULTS           The call reports results with [world.report]. So do callbacks, by their name.
+//	= RESULTS           The call reports results with [scriptedClient.report]. So do callbacks, by their name.
 type scenario struct {
 	promise string
 	cfg     Config
-	call    func(*world)
+	call    func(*scriptedClient)
 	script  string
 }
 
@@ -67,8 +67,9 @@ var (
 	fieldName  = regexp.MustCompile(`(\w+):`)
 )
 
-// world is the client of a scenario, and all that surrounds it.
-type world struct {
+// scriptedClient is the client of a scenario. Its agents and its name server are fakes that follow
+// the script.
+type scriptedClient struct {
 	*Client
 
 	ctx context.Context
@@ -117,34 +118,34 @@ func watchdog(name string, done <-chan struct{}) {
 func (s scenario) run(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(t.Context(), epoch, "inherited"))
 	defer cancel(nil)
-	w := &world{ctx: ctx, pending: parseScript(s.script)}
-	if i := slices.IndexFunc(w.pending, func(s step) bool { return s.event == "cancel" }); i >= 0 {
-		time.AfterFunc(w.pending[i].at, func() { w.report("cancel"); cancel(errors.New("stop")) })
+	sc := &scriptedClient{ctx: ctx, pending: parseScript(s.script)}
+	if i := slices.IndexFunc(sc.pending, func(s step) bool { return s.event == "cancel" }); i >= 0 {
+		time.AfterFunc(sc.pending[i].at, func() { sc.report("cancel"); cancel(errors.New("stop")) })
 	}
-	s.cfg.Dial, s.cfg.Lookup = w.dial, w.lookup
-	w.Client = New(s.cfg)
-	w.preferInOrder()
-	go s.call(w)
+	s.cfg.Dial, s.cfg.Lookup = sc.dial, sc.lookup
+	sc.Client = New(s.cfg)
+	sc.preferInOrder()
+	go s.call(sc)
 	time.Sleep(10 * time.Minute)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.pending) > 0 {
-		t.Errorf("missing: %d %s", w.pending[0].at.Milliseconds(), w.pending[0].event)
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if len(sc.pending) > 0 {
+		t.Errorf("missing: %d %s", sc.pending[0].at.Milliseconds(), sc.pending[0].event)
 	}
-	if w.strayed || t.Failed() {
-		t.Errorf("these events happened:\n%s", strings.Join(w.history[:min(len(w.history), 60)], "\n"))
+	if sc.strayed || t.Failed() {
+		t.Errorf("these events happened:\n%s", strings.Join(sc.history[:min(len(sc.history), 60)], "\n"))
 	}
 }
 
 // preferInOrder gives the client a seed with which it prefers A to B, and B to C.
-func (w *world) preferInOrder() {
+func (sc *scriptedClient) preferInOrder() {
 	byWeight := func(a, b string) int {
-		return bytes.Compare(w.agents.weight(agent{address: new(address), ipPort: a}), w.agents.weight(agent{address: new(address), ipPort: b}))
+		return bytes.Compare(sc.agents.weight(agent{address: new(address), ipPort: a}), sc.agents.weight(agent{address: new(address), ipPort: b}))
 	}
 	for !slices.IsSortedFunc([]string{addrA, addrB, addrC}, byWeight) {
-		w.agents.seed += "."
+		sc.agents.seed += "."
 	}
-	w.agents.collect()
+	sc.agents.collect()
 }
 
 func parseScript(script string) (steps []step) {
@@ -167,26 +168,26 @@ func (s step) matches(event string) bool {
 
 // happen records an event, and returns its answer after the scripted delay. The answer to an
 // unexpected event is silence, so that a client that repeats it lets virtual time advance.
-func (w *world) happen(event string) (verb, rest string) {
-	w.mu.Lock()
+func (sc *scriptedClient) happen(event string) (verb, rest string) {
+	sc.mu.Lock()
 	event = secret.ReplaceAllStringFunc(abbreviate.Replace(event), func(s string) string {
-		if !slices.Contains(w.secrets, s) {
-			w.secrets = append(w.secrets, s)
+		if !slices.Contains(sc.secrets, s) {
+			sc.secrets = append(sc.secrets, s)
 		}
-		return fmt.Sprint("s", slices.Index(w.secrets, s)+1)
+		return fmt.Sprint("s", slices.Index(sc.secrets, s)+1)
 	})
 	answer, line := "silent", fmt.Sprint(time.Since(epoch).Milliseconds(), " ", event)
-	if i := slices.IndexFunc(w.pending, func(s step) bool { return s.matches(event) }); i >= 0 {
-		answer = w.pending[i].answer
-		w.pending = slices.Delete(w.pending, i, i+1)
+	if i := slices.IndexFunc(sc.pending, func(s step) bool { return s.matches(event) }); i >= 0 {
+		answer = sc.pending[i].answer
+		sc.pending = slices.Delete(sc.pending, i, i+1)
 	} else if strings.Contains(event, "GET /readyz") {
 		answer = "ok"
 	} else {
-		w.strayed = true
+		sc.strayed = true
 		line += "   <- UNEXPECTED"
 	}
-	w.history = append(w.history, line)
-	w.mu.Unlock()
+	sc.history = append(sc.history, line)
+	sc.mu.Unlock()
 	var delay time.Duration
 	if _, err := fmt.Sscanf(answer, "after %d", &delay); err == nil {
 		time.Sleep(delay * time.Millisecond)
@@ -197,16 +198,16 @@ func (w *world) happen(event string) (verb, rest string) {
 }
 
 // report records values as an event.
-func (w *world) report(values ...any) {
+func (sc *scriptedClient) report(values ...any) {
 	for i, v := range values {
 		if err, ok := v.(error); ok {
 			values[i] = describe(err)
 		}
 	}
-	w.happen(strings.TrimSpace(fmt.Sprintln(values...)))
+	sc.happen(strings.TrimSpace(fmt.Sprintln(values...)))
 }
 
-func (w *world) returns(values ...any) { w.report(append([]any{"="}, values...)...) }
+func (sc *scriptedClient) returns(values ...any) { sc.report(append([]any{"="}, values...)...) }
 
 // describe returns what a program can find out about an error.
 func describe(err error) string {
@@ -227,8 +228,8 @@ func describe(err error) string {
 	return text
 }
 
-func (w *world) lookup(ctx context.Context, _, host string) (ips []netip.Addr, err error) {
-	verb, rest := w.happen("lookup " + host)
+func (sc *scriptedClient) lookup(ctx context.Context, _, host string) (ips []netip.Addr, err error) {
+	verb, rest := sc.happen("lookup " + host)
 	switch verb {
 	case "silent":
 		<-ctx.Done()
@@ -243,14 +244,14 @@ func (w *world) lookup(ctx context.Context, _, host string) (ips []netip.Addr, e
 	return ips, ctx.Err()
 }
 
-func (w *world) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+func (sc *scriptedClient) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	agent, kind := abbreviate.Replace(addr), ""
-	w.mu.Lock()
-	next := slices.IndexFunc(w.pending, func(s step) bool { return s.at == time.Since(epoch) && strings.HasPrefix(s.event, agent+" ") })
-	special := next >= 0 && w.pending[next].event == agent+" dial"
-	w.mu.Unlock()
+	sc.mu.Lock()
+	next := slices.IndexFunc(sc.pending, func(s step) bool { return s.at == time.Since(epoch) && strings.HasPrefix(s.event, agent+" ") })
+	special := next >= 0 && sc.pending[next].event == agent+" dial"
+	sc.mu.Unlock()
 	if special {
-		kind, _ = w.happen(agent + " dial")
+		kind, _ = sc.happen(agent + " dial")
 	}
 	switch kind {
 	case "refused":
@@ -263,12 +264,12 @@ func (w *world) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	if kind == "hangup" {
 		return here, there.Close()
 	}
-	go w.serve(there, addr, kind)
+	go sc.serve(there, addr, kind)
 	return here, nil
 }
 
 // serve answers the requests of a connection. It returns only after one side has hung up.
-func (w *world) serve(conn net.Conn, addr, kind string) {
+func (sc *scriptedClient) serve(conn net.Conn, addr, kind string) {
 	defer conn.Close()
 	if kind == "tls" {
 		conn = serveTLS(conn)
@@ -283,14 +284,14 @@ func (w *world) serve(conn net.Conn, addr, kind string) {
 		if err != nil {
 			break
 		}
-		verb, rest := w.happen(addr + " " + requestText(request, addr))
+		verb, rest := sc.happen(addr + " " + requestText(request, addr))
 		if verb == "hangup" {
 			return
 		}
 		go io.WriteString(conn, responseText(verb, rest, kind))
 	}
 	if kind == "keepalive" {
-		w.happen(addr + " closed")
+		sc.happen(addr + " closed")
 	}
 }
 
