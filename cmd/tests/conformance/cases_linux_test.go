@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -190,7 +191,10 @@ func runCases(t *testing.T, driver ...string) {
 		all.Go(func() {
 			defer func() { <-running }()
 			t.Run(strconv.Itoa(c.rule)+" "+c.name, func(t *testing.T) {
-				stall.Try(t, func(t testing.TB) { c.run(newTrial(t, driver, c.agents)) })
+				stall.Try(t, func(t testing.TB) {
+					agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
+					c.run(newTrial(t, agents, driver, c.agents))
+				})
 			})
 		})
 	}

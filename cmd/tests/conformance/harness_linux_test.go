@@ -67,10 +67,11 @@ type trial struct {
 	promised time.Time // No response to the client allows it a later deadline.
 }
 
-// newTrial starts an agent, its proxies, and a driver that takes each proxy for an agent.
-func newTrial(t testing.TB, driver []string, proxies int) *trial {
+// newTrial starts proxies in front of the only agent of a fleet, and a driver that takes each proxy
+// for an agent.
+func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *trial {
 	t.Helper()
-	r := &trial{t: t, agents: fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)}), answers: make(chan string, 1)}
+	r := &trial{t: t, agents: agents, answers: make(chan string, 1)}
 	r.fault = r.pass
 	var addresses []string
 	for range proxies {
