@@ -43,20 +43,20 @@ func TestMonitoringAddress(t *testing.T) {
 	}
 }
 
-// simulatedHost listens on a simulated machine.
-type simulatedHost struct {
+// listeningHost is a fake Host that can only listen, on a simulated machine. It runs no agent.
+type listeningHost struct {
 	Host
 
 	process *lab.Process
 }
 
-func (h simulatedHost) Listen(network, addr string) (net.Listener, error) {
+func (h listeningHost) Listen(network, addr string) (net.Listener, error) {
 	return h.process.Listen(network, addr)
 }
 
 func TestMonitoringFollowsItsSetting(t *testing.T) {
 	machine := lab.NewTCPNetwork(1, "a").Machine("a")
-	host := simulatedHost{process: machine.Start()}
+	host := listeningHost{process: machine.Start()}
 	defer host.process.Kill()
 	first, second, taken := machine.Addr(7990), machine.Addr(7991), machine.Addr(7992)
 	if _, err := host.Listen("tcp", taken); err != nil {

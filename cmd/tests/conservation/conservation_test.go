@@ -74,10 +74,10 @@ func TestConservation(t *testing.T) {
 		}
 		t.Run(table.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, table.kind)
-				w.repeat(rows, table.warmUp)
-				w.measure()
-				w.checkRows(rows, repetitions)
+				p := newParticipants(t, table.kind)
+				p.repeat(rows, table.warmUp)
+				p.measure()
+				p.checkRows(rows, repetitions)
 			})
 		})
 	}
@@ -86,55 +86,55 @@ func TestConservation(t *testing.T) {
 // checkRows ends the test if a row leaks. It measures all rows together, and narrows down any
 // growth by halving. A table that is filling up to its bound is no leak, so a single row must also
 // keep growing while its repetitions double.
-func (w *world) checkRows(rows []row, count int) {
-	before := w.used
-	w.repeat(rows, count)
-	w.measure()
-	after := w.used
+func (p *participants) checkRows(rows []row, count int) {
+	before := p.used
+	p.repeat(rows, count)
+	p.measure()
+	after := p.used
 	leaks := after.leaksSince(before, count)
-	w.t.Logf("%d rows, %d times each: %+d bytes of heap, and %+d in small objects %v",
+	p.t.Logf("%d rows, %d times each: %+d bytes of heap, and %+d in small objects %v",
 		len(rows), count, after.heap-before.heap, after.smallGrowth(before), leaks)
-	w.checkArrays(rows, count, after.grownArrays(before, count))
+	p.checkArrays(rows, count, after.grownArrays(before, count))
 	switch {
 	case leaks == nil:
 	case len(rows) > 1:
-		w.checkRows(rows[:len(rows)/2], count)
-		w.checkRows(rows[len(rows)/2:], count)
+		p.checkRows(rows[:len(rows)/2], count)
+		p.checkRows(rows[len(rows)/2:], count)
 	case count < maxRepetitions:
-		w.checkRows(rows, 2*count)
+		p.checkRows(rows, 2*count)
 	default:
-		w.t.Fatalf("%d repetitions of %q, and %d of %q, have left %s\n"+
+		p.t.Fatalf("%d repetitions of %q, and %d of %q, have left %s\n"+
 			"write heap profiles with: go test -tags slow ./cmd/tests/conservation -run %s -rows '%s' -profiles DIR",
-			count, rows[0], fillers, filler(), strings.Join(leaks, ", "), w.t.Name(), regexp.QuoteMeta(rows[0].String()))
+			count, rows[0], fillers, filler(), strings.Join(leaks, ", "), p.t.Name(), regexp.QuoteMeta(rows[0].String()))
 	}
 }
 
 // checkArrays ends the test if the arrays of a suspected function keep growing while the
 // repetitions double. It does not look for the row, because a large array grows only now and then.
-func (w *world) checkArrays(rows []row, count int, suspects []string) {
+func (p *participants) checkArrays(rows []row, count int, suspects []string) {
 	for doublings := 0; len(suspects) > 0; doublings++ {
 		if doublings == 2 {
-			w.t.Fatalf("the arrays of %s keep growing", strings.Join(suspects, " and "))
+			p.t.Fatalf("the arrays of %s keep growing", strings.Join(suspects, " and "))
 		}
-		w.t.Logf("the arrays of %v have grown", suspects)
-		before := w.used
+		p.t.Logf("the arrays of %v have grown", suspects)
+		before := p.used
 		count *= 2
-		w.repeat(rows, count)
-		w.measure()
-		grown := w.used.grownArrays(before, count)
+		p.repeat(rows, count)
+		p.measure()
+		grown := p.used.grownArrays(before, count)
 		suspects = slices.DeleteFunc(suspects, func(function string) bool { return !slices.Contains(grown, function) })
 	}
 }
 
 // repeat runs each row a number of times. The rows take turns, so that what they leave for a short
 // time does not add up.
-func (w *world) repeat(rows []row, count int) {
+func (p *participants) repeat(rows []row, count int) {
 	for range count / waveSize {
 		for _, r := range rows {
-			w.runWave(r, waveSize)
+			p.runWave(r, waveSize)
 		}
-		if w.t.Failed() {
-			w.t.FailNow()
+		if p.t.Failed() {
+			p.t.FailNow()
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
@@ -26,9 +27,9 @@ func (o *op) send(via *http.Transport, request string, body any, headers ...stri
 	method, target, _ := strings.Cut(request, " ")
 	switch {
 	case strings.HasPrefix(target, "/"):
-		target = "http://" + o.addr("agent", apiPort) + target
+		target = "http://" + o.Addr("agent", simhost.APIPort) + target
 	case !strings.HasPrefix(target, "http:"):
-		target = "http://" + o.addr("agent", apiPort) + "/v1/locks/" + o.name + "/" + target
+		target = "http://" + o.Addr("agent", simhost.APIPort) + "/v1/locks/" + o.name + "/" + target
 	}
 	if body != nil {
 		text, _ = json.Marshal(body)
@@ -306,7 +307,7 @@ func refusalRows() []row {
 // agentRows returns what happens to an agent besides the calls of its API.
 func agentRows() []row {
 	connect := func(o *op, port uint16, text string) net.Conn {
-		conn, err := o.hosts["guest"].Dial(o.ctx, "tcp", o.addr("agent", port))
+		conn, err := o.hosts["guest"].Dial(o.ctx, "tcp", o.Addr("agent", port))
 		o.ok(err)
 		o.ok(errOf(io.WriteString(conn, text)))
 		return conn
@@ -321,11 +322,11 @@ func agentRows() []row {
 		}}
 	}
 	return []row{
-		unauthenticated("the port of the API", apiPort),
+		unauthenticated("the port of the API", simhost.APIPort),
 		unauthenticated("the port of the members", dmutex.DefaultPort),
 		{"the port for monitoring", "success, and a bad path", func(o *op) {
-			o.poll(200, "GET http://"+o.addr("agent", monitoringPort)+"/readyz", nil)
-			o.poll(404, "GET http://"+o.addr("agent", monitoringPort)+"/"+o.name, nil)
+			o.poll(200, "GET http://"+o.Addr("agent", simhost.MonitoringPort)+"/readyz", nil)
+			o.poll(404, "GET http://"+o.Addr("agent", simhost.MonitoringPort)+"/"+o.name, nil)
 		}},
 		{"a reload", "an API token is added, used and removed", func(o *op) {
 			defer o.takeTurn()()

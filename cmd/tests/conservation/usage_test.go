@@ -81,13 +81,13 @@ func (u usage) grownArrays(before usage, count int) (functions []string) {
 
 // measure sets w.used. It first lets everything expire that is kept for a time, and displaces
 // everything that is kept up to a number.
-func (w *world) measure() {
-	w.runWave(filler(), fillers)
+func (p *participants) measure() {
+	p.runWave(filler(), fillers)
 	time.Sleep(settleTime)
 	synctest.Wait()
 	files, _ := os.ReadDir("/proc/self/fd")
 	u := usage{small: make(map[int]int), goroutines: runtime.NumGoroutine(), descriptors: len(files)}
-	for _, h := range w.hosts {
+	for _, h := range p.hosts {
 		u.descriptors += h.Sockets()
 	}
 	for range 3 { // Pools, objects with cleanups and the heap profile lag behind a collection.
@@ -105,8 +105,8 @@ func (w *world) measure() {
 		}
 	}
 	u.arrays = largeArrays()
-	w.used = u
-	w.writeProfile()
+	p.used = u
+	p.writeProfile()
 }
 
 // largeArrays returns the bytes of the live large objects, by the function that has allocated them.
@@ -148,14 +148,14 @@ func hasPrefix(text string, prefixes ...string) bool {
 }
 
 // writeProfile writes a heap profile if the flag -profiles asks for it, and keeps the previous one.
-func (w *world) writeProfile() {
+func (p *participants) writeProfile() {
 	if *profiles == "" {
 		return
 	}
 	after := filepath.Join(*profiles, "after.pprof")
 	_ = os.Rename(after, filepath.Join(*profiles, "before.pprof")) // There is none at first.
 	file, err := os.Create(after)
-	w.check(err)
+	p.check(err)
 	defer file.Close()
-	w.check(pprof.WriteHeapProfile(file))
+	p.check(pprof.WriteHeapProfile(file))
 }

@@ -14,7 +14,7 @@ import (
 
 // watchStart reads the outputs of all agents until they are ready. All members run and reach each
 // other, so no output may claim that one of them is silent.
-func (c *cluster) watchStart() {
+func (op *operator) watchStart() {
 	const startTime = startupWait + 1700*time.Millisecond
 	var mu sync.Mutex
 	seen := make(map[string]bool)
@@ -25,18 +25,18 @@ func (c *cluster) watchStart() {
 				text := read()
 				mu.Lock()
 				if !seen[source+text] {
-					c.expect(name, map[string]string{fmt.Sprint(source, " after ", time.Since(began)): text}, "", silence+"|are up.*no quorum")
+					op.expect(name, map[string]string{fmt.Sprint(source, " after ", time.Since(began)): text}, "", silence+"|are up.*no quorum")
 				}
 				seen[source+text] = true
 				mu.Unlock()
 			}
 		})
 	}
-	for name := range c.agents {
-		n := c.node(name)
+	for name := range op.agents {
+		n := op.node(name)
 		repeat(name, "Ready", 5*time.Millisecond, func() string { return fmt.Sprint(n.Ready()) })
 		repeat(name, "TryLock", 50*time.Millisecond, func() string {
-			return c.limited(func(ctx context.Context) error {
+			return op.limited(func(ctx context.Context) error {
 				lease, err := n.Mutex(name).TryLock(ctx)
 				if err != nil {
 					return err
@@ -45,13 +45,13 @@ func (c *cluster) watchStart() {
 			})
 		})
 		for _, line := range []string{"status", "locks", "lock x --try", "value x"} {
-			repeat(name, line, 300*time.Millisecond, func() string { return c.command(name, line) })
+			repeat(name, line, 300*time.Millisecond, func() string { return op.command(name, line) })
 		}
 	}
 	readers.Wait()
-	for name := range c.agents {
-		if err := c.node(name).Ready(); err != nil {
-			c.t.Errorf("%s is not ready after %v: %v", name, startTime, err)
+	for name := range op.agents {
+		if err := op.node(name).Ready(); err != nil {
+			op.t.Errorf("%s is not ready after %v: %v", name, startTime, err)
 		}
 	}
 }
@@ -59,35 +59,35 @@ func (c *cluster) watchStart() {
 func TestStartClaimsNoSilence(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	all := append(members(), edge)
-	restart := func(sig os.Signal, names ...string) func(*cluster) {
-		return func(c *cluster) {
-			c.start(all...)
+	restart := func(sig os.Signal, names ...string) func(*operator) {
+		return func(op *operator) {
+			op.start(all...)
 			time.Sleep(3 * startupWait)
 			for _, name := range names {
-				c.stop(name, sig)
+				op.stop(name, sig)
 			}
-			c.start(names...)
+			op.start(names...)
 		}
 	}
-	distant := func(start func(*cluster)) func(*cluster) {
-		return func(c *cluster) {
-			c.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: 60 * time.Millisecond} })
-			start(c)
+	distant := func(start func(*operator)) func(*operator) {
+		return func(op *operator) {
+			op.Net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: 60 * time.Millisecond} })
+			start(op)
 		}
 	}
-	for name, start := range map[string]func(*cluster){
-		"new cluster":     func(c *cluster) { c.start(all...) },
-		"distant members": distant(func(c *cluster) { c.start(all...) }),
-		"distant members, read later": distant(func(c *cluster) {
-			c.start(all...)
+	for name, start := range map[string]func(*operator){
+		"new cluster":     func(op *operator) { op.start(all...) },
+		"distant members": distant(func(op *operator) { op.start(all...) }),
+		"distant members, read later": distant(func(op *operator) {
+			op.start(all...)
 			time.Sleep(startupWait - 1350*time.Millisecond) // The first inspections end just after the founding.
 		}),
 		"distant crash":         distant(restart(os.Kill, all...)),
 		"distant clean restart": distant(restart(os.Interrupt, all...)),
-		"one after another": func(c *cluster) {
+		"one after another": func(op *operator) {
 			for _, name := range members() {
 				time.Sleep(time.Second)
-				c.start(name)
+				op.start(name)
 			}
 			time.Sleep(20 * delay) // Until the last member has connected, it is indeed silent.
 		},
@@ -96,11 +96,11 @@ func TestStartClaimsNoSilence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			simulate(t, func(c *cluster) {
-				start(c)
-				c.watchStart()
-				for name, p := range c.agents {
-					c.expect(name, map[string]string{"log": p.log()}, "", silence+"|no quorum")
+			simulate(t, func(op *operator) {
+				start(op)
+				op.watchStart()
+				for name, p := range op.agents {
+					op.expect(name, map[string]string{"log": p.log()}, "", silence+"|no quorum")
 				}
 			})
 		})

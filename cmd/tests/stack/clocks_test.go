@@ -46,18 +46,18 @@ func (tr *trace) startTime() time.Time {
 
 // skewClocks gives each machine a wall clock that is within the documented bounds. The bound of a
 // caller depends on the period of its job, so the clock of one caller is often wrong by hours.
-func (w *world) skewClocks(machines []string) {
-	if !w.enables(skewedClocks) {
+func (sim *simulation) skewClocks(machines []string) {
+	if !sim.enables(skewedClocks) {
 		return
 	}
-	d := w.random("skew")
+	d := sim.random("skew")
 	for _, name := range machines {
 		skew := time.Duration(pick(d, -0.95, 0, 0.95, 1.9*d.Float64()-0.95) * float64(clockError))
 		if name == "c1" {
 			skew = pick(d, -1, 1, time.Duration(1)) * d.between(time.Minute, day)
 		}
-		w.notef("the wall clock of %s is ahead by %v", name, skew)
-		w.net.Machine(name).StepWall(skew)
+		sim.notef("the wall clock of %s is ahead by %v", name, skew)
+		sim.Net.Machine(name).StepWall(skew)
 	}
 }
 
@@ -75,11 +75,11 @@ func (c *caller) hasRightClock() bool {
 func (a *agent) checkClockWarnings(warnings []status.Problem) {
 	var walls []time.Time
 	for _, name := range a.members {
-		walls = append(walls, a.net.Machine(name).Wall())
+		walls = append(walls, a.Net.Machine(name).Wall())
 	}
 	slices.SortFunc(walls, time.Time.Compare)
 	for _, name := range append([]string{a.name}, a.members...) {
-		excess := a.net.Machine(name).Wall().Sub(walls[len(walls)/2]).Abs() - clockError/5
+		excess := a.Net.Machine(name).Wall().Sub(walls[len(walls)/2]).Abs() - clockError/5
 		named := slices.ContainsFunc(warnings, func(p status.Problem) bool {
 			return p.Code == problem.ClockWrong && p.Members[0] == name
 		})
@@ -102,9 +102,9 @@ func stepClock(in *incident) func() {
 }
 
 // expirySlack returns how much sooner and how much later than its TTL a value may expire.
-func (w *world) expirySlack() (early, late time.Duration) {
+func (sim *simulation) expirySlack() (early, late time.Duration) {
 	const drift = ttl / 3 // The members' time is estimated with clocks that drift.
-	if !w.enables(skewedClocks) && !w.enables(wrongClock) {
+	if !sim.enables(skewedClocks) && !sim.enables(wrongClock) {
 		return drift, drift
 	}
 	// LIMITS.md allows one clockError and three. The time of the write may be wrong by another one.
@@ -113,14 +113,14 @@ func (w *world) expirySlack() (early, late time.Duration) {
 
 // letDaysPass advances all wall clocks so far that the record of a job with a short period expires.
 // A job with a long period must still remember its runs, and values with a TTL must be gone.
-func (w *world) letDaysPass() {
-	w.notef("PHASE nine days pass")
-	w.advanceWalls(9 * day)
-	c := w.callers[1]
+func (sim *simulation) letDaysPass() {
+	sim.notef("PHASE nine days pass")
+	sim.advanceWalls(9 * day)
+	c := sim.callers[1]
 	c.patience = 20 * ttl
 	c.start()
 	defer c.client.Close()
-	for _, text := range w.twoPeriods() {
+	for _, text := range sim.twoPeriods() {
 		c.askForJob(twoPeriodJob, text, 2)
 	}
 	name := expiringPrefix + c.name
@@ -135,30 +135,30 @@ func (w *world) letDaysPass() {
 
 // letMidnightPass checks that a daily job is due again after midnight in its time zone, although the
 // day has not ended in UTC.
-func (w *world) letMidnightPass() {
+func (sim *simulation) letMidnightPass() {
 	const name, midnight = "daily job", 18*time.Hour + 15*time.Minute // That of Kathmandu, in UTC.
-	w.notef("PHASE a day ends in Kathmandu")
-	c := w.agents[0].newLocalCaller("nightly")
+	sim.notef("PHASE a day ends in Kathmandu")
+	c := sim.agents[0].newLocalCaller("nightly")
 	defer c.client.Close()
 	schedule := dmutex.Schedule{Period: "daily Asia/Kathmandu"}
 	tomorrow := c.machine.Wall().Truncate(day).Add(day)
 	for _, at := range []time.Duration{midnight - time.Hour, midnight + time.Hour} {
-		w.advanceWalls(tomorrow.Add(at).Sub(c.machine.Wall()))
+		sim.advanceWalls(tomorrow.Add(at).Sub(c.machine.Wall()))
 		ran := false
 		err := c.callWithin("runs "+name, 2*ttl, func(ctx context.Context) (err error) {
 			ran, err = c.locks.Mutex(name).DoOnce(ctx, schedule, func(context.Context, *dmutex.Lease) error { return nil })
 			return err
 		})
 		if !ran {
-			w.foundf("jobs: a daily job does not run on a new day", "at %v: %v", c.machine.Wall(), err)
+			sim.foundf("jobs: a daily job does not run on a new day", "at %v: %v", c.machine.Wall(), err)
 		}
 	}
 }
 
 // advanceWalls sets the wall clocks of all machines ahead, and lets the nodes notice that.
-func (w *world) advanceWalls(step time.Duration) {
-	for _, name := range append(w.nodesBesides(nil), remoteMachines()...) {
-		w.net.Machine(name).StepWall(step)
+func (sim *simulation) advanceWalls(step time.Duration) {
+	for _, name := range append(sim.nodesBesides(nil), remoteMachines()...) {
+		sim.Net.Machine(name).StepWall(step)
 	}
 	time.Sleep(ttl)
 }

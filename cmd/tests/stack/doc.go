@@ -20,7 +20,7 @@
 //   - gauges in conservation_test.go: what must return to zero
 //   - boundedTables in tables_test.go: what must stop no other work while it is full
 //
-// stories_test.go has fixed stories in the same world, most of them at the default lease TTL.
+// stories_test.go has fixed stories in the same simulation, most of them at the default lease TTL.
 //
 // Each checker states a promise of the documentation, and tolerates no violation of it.
 //

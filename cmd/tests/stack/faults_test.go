@@ -58,7 +58,7 @@ func everywhere(inject func(*incident) func()) func(*incident) func() {
 	return func(in *incident) func() {
 		var injections []func() func()
 		for _, a := range in.agents {
-			one := &incident{world: in.world, random: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
+			one := &incident{simulation: in.simulation, random: in.fork(), kind: in.kind, agent: a, lasts: in.lasts}
 			injections = append(injections, func() func() { return inject(one) })
 		}
 		return atOnce(injections)
@@ -84,8 +84,8 @@ func atOnce(injections []func() (undo func())) func() {
 }
 
 // nodesBesides returns the names of the other agents.
-func (w *world) nodesBesides(a *agent) (names []string) {
-	for _, other := range w.agents {
+func (sim *simulation) nodesBesides(a *agent) (names []string) {
+	for _, other := range sim.agents {
 		if other != a {
 			names = append(names, other.name)
 		}
@@ -144,8 +144,8 @@ func resetConnections(in *incident) func() {
 	in.announce(in.agent.name)
 	reset := func() {
 		for _, other := range append(in.nodesBesides(in.agent), remoteMachines()...) {
-			in.net.Break(in.agent.name, other)
-			in.net.Break(other, in.agent.name)
+			in.Net.Break(in.agent.name, other)
+			in.Net.Break(other, in.agent.name)
 		}
 	}
 	reset()
@@ -159,8 +159,8 @@ func forgetConnections(in *incident) func() {
 	heal := in.cut(in.agent.name, others)
 	return in.outage("", func() {
 		for _, other := range others {
-			in.net.Break(in.agent.name, other)
-			in.net.Break(other, in.agent.name)
+			in.Net.Break(in.agent.name, other)
+			in.Net.Break(other, in.agent.name)
 		}
 		heal()
 	})
@@ -215,7 +215,7 @@ func crashMajority(in *incident) func() {
 	undo := in.endanger(hazard{mild: true}, func() {})
 	var crashes []func() func()
 	for _, i := range in.Perm(len(in.members))[:len(in.members)/2+1] {
-		one := &incident{world: in.world, kind: in.kind, agent: in.agents[i], lasts: in.lasts}
+		one := &incident{simulation: in.simulation, kind: in.kind, agent: in.agents[i], lasts: in.lasts}
 		crashes = append(crashes, func() func() { return one.stopAgentWith(hazard{machine: one.agent.name}, one.kill) })
 	}
 	restart := atOnce(crashes)
@@ -227,19 +227,19 @@ func crashMajority(in *incident) func() {
 
 // crashMajorityWithoutFaults crashes a majority of the healed cluster while each agent holds a
 // lock. No other hazard then excuses a loss.
-func (w *world) crashMajorityWithoutFaults() {
-	if !w.enables("crash a majority") {
+func (sim *simulation) crashMajorityWithoutFaults() {
+	if !sim.enables("crash a majority") {
 		return
 	}
-	w.notef("PHASE a majority crashes without other faults")
-	d := w.random("crash a majority")
-	ctx, stop := context.WithCancel(w.ctx)
+	sim.notef("PHASE a majority crashes without other faults")
+	d := sim.random("crash a majority")
+	ctx, stop := context.WithCancel(sim.ctx)
 	var holders sync.WaitGroup
-	for _, a := range w.agents {
+	for _, a := range sim.agents {
 		holders.Go(func() { holdWithClient(ctx, nil, a, "held at "+a.name, client.Options{}) })
 	}
 	time.Sleep(d.between(ttl/3, ttl))
-	in := &incident{world: w, random: d, kind: "crash a majority", lasts: d.between(ttl/60, ttl/3)}
+	in := &incident{simulation: sim, random: d, kind: "crash a majority", lasts: d.between(ttl/60, ttl/3)}
 	in.run(fault{inject: crashMajority}, func() {})
 	time.Sleep(aftermath)
 	stop()

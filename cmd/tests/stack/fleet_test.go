@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/lab"
@@ -36,8 +35,8 @@ const (
 func TestFleetIsReplaced(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	eachSeed(t, func(t *testing.T, seed uint64) {
-		runTrace(t, &trace{seed: seed, limit: time.Hour}, func(w *world) {
-			newAutoscaler(w).run(2, 10)
+		runTrace(t, &trace{seed: seed, limit: time.Hour}, func(sim *simulation) {
+			newAutoscaler(sim).run(2, 10)
 		})
 	})
 }
@@ -45,7 +44,7 @@ func TestFleetIsReplaced(t *testing.T) {
 // autoscaler runs agents with their default settings. Each host is a new machine, and all have the
 // same host name.
 type autoscaler struct {
-	*world
+	*simulation
 
 	draw      random
 	spare     []string
@@ -70,15 +69,19 @@ type fleetHost struct {
 	doom       context.CancelFunc
 }
 
-func newAutoscaler(w *world) *autoscaler {
-	s := &autoscaler{world: w, draw: w.random("autoscaler"), spare: numbered("host", 45)}
+func newAutoscaler(sim *simulation) *autoscaler {
+	s := &autoscaler{simulation: sim, draw: sim.random("autoscaler"), spare: numbered("host", 45)}
 	s.cacheTime = s.draw.between(time.Second, time.Minute)
-	w.proxy.process.Kill()
-	w.net = lab.NewTCPNetwork(w.seed, s.spare...)
-	link := lab.Link{Delay: wanRoundTrip / 2, Jitter: wanRoundTrip / 20, Loss: 0.01}
-	w.net.SetAll(func(string, string) lab.Link { return link })
-	w.makeSecrets()
-	w.writeFile("token", apiToken)
+	sim.proxy.process.Kill()
+	sim.Cluster = simhost.NewCluster(sim.t, simhost.Options{ // The fleet has machines of its own.
+		Machines: s.spare,
+		Link:     lab.Link{Delay: wanRoundTrip / 2, Jitter: wanRoundTrip / 20, Loss: 0.01},
+		Seed:     sim.seed,
+		Dir:      sim.Path(""),
+		MaxConns: maxConns,
+	})
+	sim.makeSecrets()
+	sim.WriteFile(simhost.TokenFile, apiToken)
 	return s
 }
 
@@ -163,7 +166,7 @@ func (s *autoscaler) awaitPermission(h *fleetHost) {
 
 // launch starts a host, which takes the DNS name of its member.
 func (s *autoscaler) launch(member string, diskOf *lab.Machine) *fleetHost {
-	h := &fleetHost{member: member, id: s.spare[0], machine: s.net.Machine(s.spare[0])}
+	h := &fleetHost{member: member, id: s.spare[0], machine: s.Net.Machine(s.spare[0])}
 	s.spare = s.spare[1:]
 	h.alive, h.doom = context.WithCancel(s.ctx)
 	h.machine.ClockRate = s.clockRate(h.id)
@@ -173,17 +176,20 @@ func (s *autoscaler) launch(member string, diskOf *lab.Machine) *fleetHost {
 	if diskOf != nil {
 		h.machine.AttachDisk(diskOf)
 	}
-	role := []string{"--keys", s.path("keys/client")}
-	if member != "" {
-		role = []string{"--keys", s.path("keys/member"), "--name", member, "--listen", h.machine.Addr(peerPort)}
-		s.records.Store(fmt.Sprint(member, ":", dmutex.DefaultPort), netip.MustParseAddrPort(h.machine.Addr(peerPort)))
+	settings := simhost.Settings{
+		Name:     member,
+		Peers:    strings.Join(s.members, ","),
+		StateDir: s.Path("absent/state"),
+		Keys:     s.Path("keys/client"),
 	}
-	h.Process = simhost.New(h.machine, maxConns)
-	log := logWriter{&process{Process: h.Process, agent: &agent{world: s.world, name: h.id}}}
-	go h.Run(s.ctx, cli.Streams{Out: log, Err: log}, append([]string{
-		"agent", "--peers", strings.Join(s.members, ","), "--state", s.path("absent/state"),
-		"--api", h.machine.Addr(apiPort), "--api-token-file", s.path("token"),
-	}, role...)...)
+	if member != "" {
+		settings.Keys = s.Path("keys/member")
+		settings.Listen = h.machine.Addr(simhost.PeerPort)
+		s.records.Store(fmt.Sprint(member, ":", dmutex.DefaultPort), netip.MustParseAddrPort(h.machine.Addr(simhost.PeerPort)))
+	}
+	h.Process = s.NewProcess(h.id)
+	log := logWriter{&process{Process: h.Process, agent: &agent{simulation: s.simulation, name: h.id}}}
+	s.StartAgent(s.ctx, h.Process, simhost.AgentOptions{Settings: &settings, Log: log})
 	<-h.Started()
 	return h
 }

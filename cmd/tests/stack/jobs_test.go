@@ -46,8 +46,8 @@ func runJob(c *caller) {
 }
 
 // twoPeriods returns a long and a short period.
-func (w *world) twoPeriods() []string {
-	d := w.random("two periods")
+func (sim *simulation) twoPeriods() []string {
+	d := sim.random("two periods")
 	return []string{pick(d, "ever", "ever", "monthly", "daily"), pick(d, "2s", "6s", "hourly", "* * * * *")}
 }
 
@@ -107,15 +107,15 @@ func (c *caller) attemptFailingJob(ctx context.Context, attempts int, work func(
 
 // retryWithoutFaults checks that each waiting caller of a job gets one of the remaining attempts,
 // whatever the faults have left in the record. One of the hosts has two callers.
-func (w *world) retryWithoutFaults() {
-	w.notef("PHASE a failing job is retried")
+func (sim *simulation) retryWithoutFaults() {
+	sim.notef("PHASE a failing job is retried")
 	hosts := []string{"retry1", "retry1", "retry2"}
 	attempts := failingAttempts + len(hosts)
 	allDelays := firstRetryDelay << attempts
 	var callers sync.WaitGroup
 	for i, host := range hosts {
 		callers.Go(func() {
-			c := w.agents[i].newLocalCaller(host)
+			c := sim.agents[i].newLocalCaller(host)
 			defer c.client.Close()
 			ran := false
 			err := c.callWithin("runs "+failingJob, allDelays+2*ttl, func(ctx context.Context) (err error) {
@@ -123,7 +123,7 @@ func (w *world) retryWithoutFaults() {
 				return err
 			})
 			if !ran {
-				w.foundf("jobs: a waiting caller does not get an attempt", "%s: %v", host, err)
+				sim.foundf("jobs: a waiting caller does not get an attempt", "%s: %v", host, err)
 			}
 		})
 	}
@@ -131,10 +131,10 @@ func (w *world) retryWithoutFaults() {
 }
 
 // succeedWithoutFaults checks that a job which succeeds in its second attempt gets no third one.
-func (w *world) succeedWithoutFaults() {
+func (sim *simulation) succeedWithoutFaults() {
 	const name = "recovering job"
-	w.notef("PHASE a job succeeds after a failure")
-	c := w.agents[0].newLocalCaller("recovering")
+	sim.notef("PHASE a job succeeds after a failure")
+	c := sim.agents[0].newLocalCaller("recovering")
 	defer c.client.Close()
 	schedule := dmutex.Schedule{Period: "ever", Attempts: 3, RetryDelay: -1}
 	attempts := 0
@@ -150,20 +150,20 @@ func (w *world) succeedWithoutFaults() {
 		})
 	}
 	if attempts != 2 {
-		w.foundf("jobs: the attempts do not end with the first success", "%s has had %d", name, attempts)
+		sim.foundf("jobs: the attempts do not end with the first success", "%s has had %d", name, attempts)
 	}
 }
 
 // endAttemptsWithoutFaults checks that only a caller with its own limit follows a final failure,
 // which "dmutex lock" records at --max-hold.
-func (w *world) endAttemptsWithoutFaults() {
+func (sim *simulation) endAttemptsWithoutFaults() {
 	const name = "overdue job"
-	w.notef("PHASE a failure is final")
+	sim.notef("PHASE a failure is final")
 	for i, step := range []struct {
 		attempts int
 		runs     bool
 	}{{0, true}, {0, false}, {2, true}} {
-		c := w.agents[i].newLocalCaller(fmt.Sprint("overdue", i))
+		c := sim.agents[i].newLocalCaller(fmt.Sprint("overdue", i))
 		ran := false
 		err := c.callWithin("runs "+name, 2*ttl, func(ctx context.Context) (err error) {
 			schedule := dmutex.Schedule{Period: "ever", Attempts: step.attempts, RetryDelay: -1}
@@ -173,7 +173,7 @@ func (w *world) endAttemptsWithoutFaults() {
 			return err
 		})
 		if ran != step.runs || errors.Is(err, dmutex.ErrNoAttemptsLeft) == ran {
-			w.foundf("jobs: a final failure has the wrong effect", "%+v: %v", step, err)
+			sim.foundf("jobs: a final failure has the wrong effect", "%+v: %v", step, err)
 		}
 		c.client.Close()
 	}

@@ -185,7 +185,7 @@ func (l *load) showPage(ctx context.Context, name string) error {
 // staySilent opens a connection, and sends nothing. It closes the connection before any timeout.
 func staySilent(port uint16) loadFunc {
 	return func(l *load, ctx context.Context, _ string) error {
-		p := l.net.Machine("c2").Start()
+		p := l.Net.Machine("c2").Start()
 		defer p.Kill()
 		conn, err := p.Dial(ctx, "tcp", l.machine.Addr(port))
 		if err != nil {
@@ -201,7 +201,7 @@ func staySilent(port uint16) loadFunc {
 
 // withClient calls f with a new client node, whose process is killed afterward.
 func (l *load) withClient(name string, f func(*load) error) error {
-	p := l.net.Machine("c2").Start()
+	p := l.Net.Machine("c2").Start()
 	node, err := dmutex.Start(l.clientConfig(name, p))
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type fault struct {
 
 // incident is one occurrence of a fault. The fault chooses which of the victims it affects.
 type incident struct {
-	*world
+	*simulation
 	random
 
 	kind         string
@@ -50,26 +50,26 @@ type nemesis struct {
 }
 
 // injectFaults starts incidents until the end. It returns when the remaining ones are frozen.
-func (w *world) injectFaults(end time.Time) {
-	enabled := slices.DeleteFunc(faults(), func(f fault) bool { return !w.enables(f.name) })
-	d := w.random("faults")
+func (sim *simulation) injectFaults(end time.Time) {
+	enabled := slices.DeleteFunc(faults(), func(f fault) bool { return !sim.enables(f.name) })
+	d := sim.random("faults")
 	pace := d.between(time.Second, 8*time.Second)
 	var changing sync.WaitGroup
 	for time.Now().Before(end) && len(enabled) > 0 {
 		f := pick(d, enabled...)
-		in := w.newIncident(d.fork(), f, end)
+		in := sim.newIncident(d.fork(), f, end)
 		changing.Add(1)
-		w.nemesis.active.Go(func() { in.run(f, sync.OnceFunc(changing.Done)) })
+		sim.nemesis.active.Go(func() { in.run(f, sync.OnceFunc(changing.Done)) })
 		time.Sleep(min(d.between(pace/20, pace), time.Until(end)))
 	}
 	changing.Wait()
 }
 
-func (w *world) newIncident(d random, f fault, end time.Time) *incident {
-	order := d.Perm(len(w.agents))
+func (sim *simulation) newIncident(d random, f fault, end time.Time) *incident {
+	order := d.Perm(len(sim.agents))
 	in := &incident{
-		world: w, random: d, kind: f.name, agent: w.agents[order[0]], other: w.agents[order[1]],
-		caller: pick(d, w.callers...), lasts: d.between(50*time.Millisecond, f.longest),
+		simulation: sim, random: d, kind: f.name, agent: sim.agents[order[0]], other: sim.agents[order[1]],
+		caller: pick(d, sim.callers...), lasts: d.between(50*time.Millisecond, f.longest),
 	}
 	isLate := time.Until(end) < max(in.lasts, workTime/4)
 	if isLate && !f.flaky {
@@ -101,9 +101,9 @@ func (in *incident) run(f fault, stable func()) {
 	undo()
 }
 
-func (w *world) heal() {
-	close(w.nemesis.healed)
-	w.nemesis.active.Wait()
+func (sim *simulation) heal() {
+	close(sim.nemesis.healed)
+	sim.nemesis.active.Wait()
 }
 
 // announce notes the start of the incident.
@@ -137,12 +137,12 @@ func (in *incident) cut(machine string, others []string) (undo func()) {
 }
 
 // changeLink calls change with the mutex of the nemesis held.
-func (w *world) changeLink(from, to string, change func(*lab.Link)) {
-	w.nemesis.mu.Lock()
-	defer w.nemesis.mu.Unlock()
-	link := w.net.Link(from, to)
+func (sim *simulation) changeLink(from, to string, change func(*lab.Link)) {
+	sim.nemesis.mu.Lock()
+	defer sim.nemesis.mu.Unlock()
+	link := sim.Net.Link(from, to)
 	change(&link)
-	w.net.Set(from, to, link)
+	sim.Net.Set(from, to, link)
 }
 
 // breakDisk gives the agent's disk a fault, unless it has one.

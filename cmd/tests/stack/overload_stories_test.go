@@ -29,13 +29,13 @@ func runLoaded(t *testing.T, bandwidth int, story func(*overload)) {
 	t.Helper()
 	testsize.LeaveToCI(t)
 	tr := &trace{features: []string{}}
-	for pick(tr.random("world"), 3, 3, 5) != 3 {
+	for pick(tr.random(topology), 3, 3, 5) != 3 {
 		tr.seed++
 	}
-	runTrace(t, tr, func(w *world) {
-		w.settings.ttl = 15 * time.Second
-		w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: time.Millisecond} })
-		w.withOverload(func(o *overload) {
+	runTrace(t, tr, func(sim *simulation) {
+		sim.settings.ttl = 15 * time.Second
+		sim.Net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: time.Millisecond} })
+		sim.withOverload(func(o *overload) {
 			o.narrow(bandwidth, time.Millisecond)
 			story(o)
 		})

@@ -75,7 +75,7 @@ func callKinds() []callKind {
 
 // overload is a cluster with established leaders, and the means to overload it.
 type overload struct {
-	*world
+	*simulation
 
 	embedded *dmutex.Node     // A client node on the machine c2.
 	remote   []*dmutex.Locker // One Locker of Connect for each member, on its machine.
@@ -83,50 +83,50 @@ type overload struct {
 }
 
 // runOverload floods a healthy cluster with one kind of call, and then starts a burst of jobs.
-func (w *world) runOverload() {
-	d := w.random("overload")
-	w.settings.ttl = pick(d, ttl, 15*time.Second)
-	w.withOverload(func(o *overload) {
+func (sim *simulation) runOverload() {
+	d := sim.random("overload")
+	sim.settings.ttl = pick(d, ttl, 15*time.Second)
+	sim.withOverload(func(o *overload) {
 		bandwidth, diskLatency := 25_000+d.IntN(25_000), d.between(time.Millisecond, 100*time.Millisecond)
 		o.narrow(bandwidth, diskLatency)
 		way, kind, call := o.drawCall(d)
-		w.notef("PHASE a flood of %s through %s", kind, way)
+		sim.notef("PHASE a flood of %s through %s", kind, way)
 		o.flood(call, pick(d, 3, 5, 10), kind != "tries")
-		w.notef("PHASE a burst of jobs")
-		o.narrow(max(bandwidth, minBytesPerTTL/int(w.membersTTL().Seconds())), diskLatency)
+		sim.notef("PHASE a burst of jobs")
+		o.narrow(max(bandwidth, minBytesPerTTL/int(sim.membersTTL().Seconds())), diskLatency)
 		o.runJobs(100, o.lockers(way))
 	})
 }
 
 // withOverload boots the cluster, and checks that no leader loses its lease during the story.
-func (w *world) withOverload(story func(*overload)) {
-	w.setLimits(lab.Limits{})
-	w.apiConns = 20_000
-	for _, a := range w.agents {
+func (sim *simulation) withOverload(story func(*overload)) {
+	sim.setLimits(lab.Limits{})
+	sim.MaxConns = 20_000
+	for _, a := range sim.agents {
 		a.machine.Busy = 0 // It would make the step of a waiting call a thousand times as expensive.
 	}
-	defer w.stop()
-	if !w.boot() {
+	defer sim.stop()
+	if !sim.boot() {
 		return
 	}
-	o := &overload{world: w}
-	for _, a := range w.agents[:len(w.members)] {
+	o := &overload{simulation: sim}
+	for _, a := range sim.agents[:len(sim.members)] {
 		c := a.newLocalCaller("c1")
 		defer c.client.Close()
 		o.remote = append(o.remote, c.locks)
 	}
-	cfg := w.clientConfig("embedded", w.net.Machine("c2").Start())
+	cfg := sim.clientConfig("embedded", sim.Net.Machine("c2").Start())
 	cfg.OnEvent = nil
 	var err error
 	if o.embedded, err = dmutex.Start(cfg); err != nil {
-		w.t.Fatal(err)
+		sim.t.Fatal(err)
 	}
-	defer func() { _ = o.embedded.Close(w.ctx) }()
+	defer func() { _ = o.embedded.Close(sim.ctx) }()
 	stop := o.startLeaders()
 	story(o)
 	stop()
-	time.Sleep(w.membersTTL())
-	w.eachAgent((*agent).checkGauges)
+	time.Sleep(sim.membersTTL())
+	sim.eachAgent((*agent).checkGauges)
 }
 
 // narrow limits the links between the nodes to a number of bytes per second, and slows the disks.

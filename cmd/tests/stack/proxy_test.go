@@ -21,7 +21,7 @@ const (
 // httpProxy is an HTTP proxy with one port for each agent. It finishes a request even if the caller
 // has left, and it sends some requests twice.
 type httpProxy struct {
-	*world
+	*simulation
 
 	process *lab.Process
 
@@ -29,12 +29,12 @@ type httpProxy struct {
 	random random
 }
 
-func newProxy(w *world) *httpProxy {
-	p := &httpProxy{world: w, process: w.net.Machine("proxy").Start(), random: w.random("proxy")}
-	for i, a := range w.agents {
+func newProxy(sim *simulation) *httpProxy {
+	p := &httpProxy{simulation: sim, process: sim.Net.Machine("proxy").Start(), random: sim.random("proxy")}
+	for i, a := range sim.agents {
 		listener, err := p.process.Listen("tcp", p.addr(i))
 		if err != nil {
-			w.t.Fatal(err)
+			sim.t.Fatal(err)
 		}
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, r, a) })}
 		go func() { _ = server.Serve(listener) }()
@@ -43,7 +43,7 @@ func newProxy(w *world) *httpProxy {
 }
 
 func (p *httpProxy) addr(agent int) string {
-	return p.net.Machine("proxy").Addr(uint16(firstProxyPort + agent))
+	return p.Net.Machine("proxy").Addr(uint16(firstProxyPort + agent))
 }
 
 func (p *httpProxy) serve(w http.ResponseWriter, r *http.Request, to *agent) {

@@ -28,8 +28,8 @@ const (
 	restTime = 16*ttl*10/9 + ttl/2
 )
 
-// clientAgent returns the agent that is not a member. The world must have one.
-func (w *world) clientAgent() *agent { return w.agents[len(w.members)] }
+// clientAgent returns the agent that is not a member. The simulation must have one.
+func (sim *simulation) clientAgent() *agent { return sim.agents[len(sim.members)] }
 
 // monitor requests what Kubernetes and Prometheus request, for the given time. It reports whether
 // the agent was always ready.
@@ -91,12 +91,12 @@ func (a *agent) cutFrom(members ...string) {
 // have TLS and the given round trip.
 func runWithRestingClient(t *testing.T, roundTrip time.Duration, story func(edge *agent)) {
 	for seed := range uint64(3) {
-		runTrace(t, &trace{seed: seed, features: []string{restingClient, "tls"}}, func(w *world) {
-			w.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
-			defer w.stop()
-			if w.boot() {
+		runTrace(t, &trace{seed: seed, features: []string{restingClient, "tls"}}, func(sim *simulation) {
+			sim.Net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
+			defer sim.stop()
+			if sim.boot() {
 				time.Sleep(settleTime)
-				story(w.clientAgent())
+				story(sim.clientAgent())
 			}
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 )
 
 // longTTL is the longest lease TTL that an operator chooses.
@@ -25,22 +26,22 @@ type settings struct {
 }
 
 // editSettings calls edit with the mutex held, and then rewrites the files of all agents.
-func (w *world) editSettings(edit func(*settings)) {
-	s := &w.settings
+func (sim *simulation) editSettings(edit func(*settings)) {
+	s := &sim.settings
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	edit(s)
-	w.writeFile("token", apiToken+"\n"+strings.Join(slices.Collect(maps.Values(s.tokens)), "\n"))
-	for _, a := range w.agents {
+	sim.WriteFile(simhost.TokenFile, apiToken+"\n"+strings.Join(slices.Collect(maps.Values(s.tokens)), "\n"))
+	for _, a := range sim.agents {
 		a.writeConfig(s.ttl)
 	}
 }
 
 // membersTTL returns the TTL in the members' files.
-func (w *world) membersTTL() time.Duration {
-	w.settings.mu.Lock()
-	defer w.settings.mu.Unlock()
-	return w.settings.ttl
+func (sim *simulation) membersTTL() time.Duration {
+	sim.settings.mu.Lock()
+	defer sim.settings.mu.Unlock()
+	return sim.settings.ttl
 }
 
 // changeTTL gives the members another lease TTL, and later the usual one.
@@ -89,7 +90,7 @@ func replaceSecret(in *incident) func() {
 	const file = "keys/member/secret"
 	distribute := func(text string) {
 		in.editSettings(func(*settings) {
-			in.writeFile(file, text)
+			in.WriteFile(file, text)
 			in.makeSecrets()
 		})
 		for _, a := range in.agents {
@@ -97,7 +98,7 @@ func replaceSecret(in *incident) func() {
 		}
 		time.Sleep(ttl) // The operator checks the fingerprints.
 	}
-	old, err := os.ReadFile(in.path(file))
+	old, err := os.ReadFile(in.Path(file))
 	if err != nil {
 		in.t.Error(err)
 	}
@@ -111,16 +112,16 @@ func tokenOf(caller string) string { return apiToken + "-" + caller }
 
 // revokeWithoutFaults lets a caller in the healed cluster try to keep a lease for longer than its
 // revoked API token allows.
-func (w *world) revokeWithoutFaults() {
-	if !w.enables("revocation") {
+func (sim *simulation) revokeWithoutFaults() {
+	if !sim.enables("revocation") {
 		return
 	}
-	w.notef("PHASE a revocation without faults")
-	c := pick(w.random("revocation"), w.callers...)
+	sim.notef("PHASE a revocation without faults")
+	c := pick(sim.random("revocation"), sim.callers...)
 	c.start()
 	defer c.client.Close()
 	if h, lease := c.lock(c.unique(), c.anyKind()); h != nil {
-		in := &incident{world: w, random: c.fork(), kind: "withdraw a token", caller: c, lasts: revocationTime + ttl/10}
+		in := &incident{simulation: sim, random: c.fork(), kind: "withdraw a token", caller: c, lasts: revocationTime + ttl/10}
 		in.run(fault{inject: withdrawToken}, func() {})
 		c.unlock(h, lease)
 	}

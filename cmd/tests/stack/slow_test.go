@@ -74,20 +74,20 @@ func (in *incident) slowDown(machine string, others []string, leaseTTL time.Dura
 // competeOverSlowLinks checks that a caller with good links to a healthy majority acquires a lock
 // within a bounded time, while the links of its rivals are slow. It holds the lock while they
 // become slow, so that the rivals have their places in the queue.
-func (w *world) competeOverSlowLinks() {
-	if !w.enables("slow rivals") {
+func (sim *simulation) competeOverSlowLinks() {
+	if !sim.enables("slow rivals") {
 		return
 	}
-	w.notef("PHASE callers compete over slow links")
-	d := w.random("slow rivals")
-	order := d.Perm(len(w.members))
-	near := w.agents[order[0]].newLocalCaller("near")
+	sim.notef("PHASE callers compete over slow links")
+	d := sim.random("slow rivals")
+	order := d.Perm(len(sim.members))
+	near := sim.agents[order[0]].newLocalCaller("near")
 	defer near.client.Close()
-	rivals, slowDowns := w.chooseSlowRivals(d, order[1:])
+	rivals, slowDowns := sim.chooseSlowRivals(d, order[1:])
 	bound := time.Duration(len(rivals)+1) * longestTurn
 
 	release := near.acquireWithin(bound)
-	ctx, stop := context.WithCancel(w.ctx)
+	ctx, stop := context.WithCancel(sim.ctx)
 	var running sync.WaitGroup
 	for _, c := range rivals {
 		running.Go(func() { c.compete(ctx) })
@@ -108,18 +108,18 @@ func (w *world) competeOverSlowLinks() {
 
 // chooseSlowRivals returns callers, and the faults that slow their links or those of their agents.
 // The slow members are a minority of all members, and are among the given ones.
-func (w *world) chooseSlowRivals(d random, members []int) (rivals []*caller, faults []func() func()) {
+func (sim *simulation) chooseSlowRivals(d random, members []int) (rivals []*caller, faults []func() func()) {
 	var slow []*agent
-	for _, i := range members[:d.IntN(len(w.members)/2+1)] {
-		slow = append(slow, w.agents[i])
+	for _, i := range members[:d.IntN(len(sim.members)/2+1)] {
+		slow = append(slow, sim.agents[i])
 	}
-	for _, a := range slices.Concat(slow, w.agents[len(w.members):]) {
-		in := &incident{world: w, random: d.fork(), kind: "slow agent", agent: a}
+	for _, a := range slices.Concat(slow, sim.agents[len(sim.members):]) {
+		in := &incident{simulation: sim, random: d.fork(), kind: "slow agent", agent: a}
 		rivals = append(rivals, a.newLocalCaller("at-"+a.name))
 		faults = append(faults, func() func() { return slowAgent(in) })
 	}
-	for _, c := range w.callers[:1+d.IntN(2)] {
-		in := &incident{world: w, random: d.fork(), kind: "slow caller", caller: c}
+	for _, c := range sim.callers[:1+d.IntN(2)] {
+		in := &incident{simulation: sim, random: d.fork(), kind: "slow caller", caller: c}
 		c.start()
 		rivals = append(rivals, c)
 		faults = append(faults, func() func() { return slowCaller(in) })

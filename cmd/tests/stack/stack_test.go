@@ -34,10 +34,10 @@ func TestWholeStack(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		tr := &trace{seed: seed}
 		if !*onlyOverload {
-			runTrace(t, tr, (*world).run)
+			runTrace(t, tr, (*simulation).run)
 		}
 		if tr.enables("overload") || *onlyOverload {
-			runTrace(t, &trace{seed: seed}, (*world).runOverload)
+			runTrace(t, &trace{seed: seed}, (*simulation).runOverload)
 		}
 	})
 }
@@ -65,7 +65,7 @@ func eachSeed(t *testing.T, run func(*testing.T, uint64)) {
 }
 
 // runTrace runs one simulation, and reports its findings. It also reports a run that never ends.
-func runTrace(t *testing.T, tr *trace, run func(*world)) {
+func runTrace(t *testing.T, tr *trace, run func(*simulation)) {
 	tr.test = t.Name()
 	startSignalHandling()
 	done := make(chan struct{})
@@ -85,7 +85,7 @@ func runTrace(t *testing.T, tr *trace, run func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(tr.startTime()))
 		defer time.AfterFunc(cmp.Or(tr.limit, virtualTimeLimit), func() { tr.abort("the run does not end") }).Stop()
-		run(newWorld(t, tr, dir))
+		run(newSimulation(t, tr, dir))
 	})
 }
 

@@ -43,11 +43,11 @@ func TestSlowStandbyLeadsLater(t *testing.T) {
 	for kind, wait := range standbys {
 		for remote, trip := range map[bool]time.Duration{false: ttl * 29 / 30, true: ttl * 6 / 10} {
 			t.Run(fmt.Sprintf("%s, remote agent %v", kind, remote), func(t *testing.T) {
-				runTrace(t, &trace{features: []string{"client node"}}, func(w *world) {
-					defer w.stop()
-					if w.boot() {
+				runTrace(t, &trace{features: []string{"client node"}}, func(sim *simulation) {
+					defer sim.stop()
+					if sim.boot() {
 						time.Sleep(settleTime)
-						w.promoteSlowStandby(wait, remote, trip)
+						sim.promoteSlowStandby(wait, remote, trip)
 					}
 				})
 			})
@@ -57,52 +57,52 @@ func TestSlowStandbyLeadsLater(t *testing.T) {
 
 // promoteSlowStandby slows the links of the client agent's machine. The standby runs there, and
 // uses either that agent or a remote one.
-func (w *world) promoteSlowStandby(wait standby, remote bool, trip time.Duration) {
-	near := w.agents[0].newLocalCaller("near")
+func (sim *simulation) promoteSlowStandby(wait standby, remote bool, trip time.Duration) {
+	near := sim.agents[0].newLocalCaller("near")
 	defer near.client.Close()
-	far := w.clientAgent().newLocalCaller("far")
+	far := sim.clientAgent().newLocalCaller("far")
 	if remote {
 		far.client.Close()
-		far.addrs = []string{w.agents[1].addr()}
+		far.addrs = []string{sim.agents[1].addr()}
 		far.start()
 	}
 	defer far.client.Close()
-	leader, err := near.client.Lock(w.ctx, slowLock, client.Options{})
+	leader, err := near.client.Lock(sim.ctx, slowLock, client.Options{})
 	if err != nil {
-		w.foundf("standby: there is no leader", "%v", err)
+		sim.foundf("standby: there is no leader", "%v", err)
 		return
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- wait(far, func(context.Context) error { return nil }) }()
 	time.Sleep(ttl)
-	w.leases.noteStepDown(leader.ID())
-	if err := near.client.RequestStepDown(w.ctx, slowLock, leader.ID(), near.name, far.name); err != nil {
-		w.notef("near cannot promote far: %v", err) // Only an exclusive waiter can be a successor.
+	sim.leases.noteStepDown(leader.ID())
+	if err := near.client.RequestStepDown(sim.ctx, slowLock, leader.ID(), near.name, far.name); err != nil {
+		sim.notef("near cannot promote far: %v", err) // Only an exclusive waiter can be a successor.
 	}
 	for step := range time.Duration(20) {
-		w.setRoundTrip(w.clientAgent(), trip*(step+1)/20)
+		sim.setRoundTrip(sim.clientAgent(), trip*(step+1)/20)
 		time.Sleep(ttl / 3)
 	}
-	_ = leader.Unlock(w.ctx) // If this fails, the lease expires.
+	_ = leader.Unlock(sim.ctx) // If this fails, the lease expires.
 	for range 8 {
 		near.acquireWithin(longestTurn)()
 		time.Sleep(ttl)
 	}
-	w.setRoundTrip(w.clientAgent(), 0)
+	sim.setRoundTrip(sim.clientAgent(), 0)
 	select {
 	case err := <-ended:
 		if err != nil {
-			w.foundf("standby: it gives up", "%v", err)
+			sim.foundf("standby: it gives up", "%v", err)
 		}
 	case <-time.After(10 * ttl):
-		w.foundf("standby: it does not lead", "the link has been fast for %v", 10*ttl)
+		sim.foundf("standby: it does not lead", "the link has been fast for %v", 10*ttl)
 	}
 }
 
 // setRoundTrip sets the round trip between an agent's machine and all members.
-func (w *world) setRoundTrip(a *agent, trip time.Duration) {
-	for _, name := range w.members {
-		w.changeLink(a.name, name, func(l *lab.Link) { l.Delay = trip / 2 })
-		w.changeLink(name, a.name, func(l *lab.Link) { l.Delay = trip / 2 })
+func (sim *simulation) setRoundTrip(a *agent, trip time.Duration) {
+	for _, name := range sim.members {
+		sim.changeLink(a.name, name, func(l *lab.Link) { l.Delay = trip / 2 })
+		sim.changeLink(name, a.name, func(l *lab.Link) { l.Delay = trip / 2 })
 	}
 }

@@ -42,9 +42,9 @@ func TestFullTablesStopNoOtherWork(t *testing.T) {
 }
 
 // check runs the load at the first member. Bystanders use that member, another one and the client.
-func (table boundedTable) check(w *world) {
+func (table boundedTable) check(sim *simulation) {
 	var bystanders []*bystander
-	for _, a := range []*agent{w.agents[0], w.agents[1], w.clientAgent()} {
+	for _, a := range []*agent{sim.agents[0], sim.agents[1], sim.clientAgent()} {
 		b := newBystander(a, table)
 		defer b.close()
 		bystanders = append(bystanders, b)
@@ -58,14 +58,14 @@ func (table boundedTable) check(w *world) {
 	}
 	each((*bystander).measure)
 
-	w.notef("PHASE the table fills and turns over")
-	stop := table.startLoad(w.agents[0])
+	sim.notef("PHASE the table fills and turns over")
+	stop := table.startLoad(sim.agents[0])
 	time.Sleep(cmp.Or(table.turnsAfter, 5*time.Second))
 	each((*bystander).compare)
 	stop()
 
-	w.notef("PHASE the room comes back")
-	w.eachAgent(func(a *agent) { a.setDisk(lab.Disk{}) })
+	sim.notef("PHASE the room comes back")
+	sim.eachAgent(func(a *agent) { a.setDisk(lab.Disk{}) })
 	time.Sleep(2 * time.Minute)
 	each((*bystander).measure)
 	each((*bystander).checkPassing)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +16,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex"
@@ -29,8 +27,6 @@ import (
 )
 
 const (
-	peerPort = 7970
-	apiPort  = 7980
 	// delay is the one-way delay of all links.
 	delay = 5 * time.Millisecond
 	// ttl is the lease TTL of the members.
@@ -53,151 +49,141 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// cluster has three members and a client node.
-type cluster struct {
+// operator runs the agents of three members and a client node in a cluster. It issues their
+// credentials, runs commands, and reads the logs.
+type operator struct {
+	*simhost.Cluster
+
 	t      *testing.T
-	dir    string
-	net    *lab.TCPNetwork
 	ca     *testca.CA
 	agents map[string]*process
 }
 
 // simulate runs a test in virtual time. All nodes have valid certificates, and none has started.
-func simulate(t *testing.T, test func(c *cluster)) {
+func simulate(t *testing.T, test func(op *operator)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := append(members(), edge)
-		c := &cluster{t: t, dir: dir, net: lab.NewTCPNetwork(1, nodes...), agents: make(map[string]*process)}
-		c.net.SetAll(func(string, string) lab.Link { return lab.Link{Delay: delay} })
-		c.write("token", []byte(apiToken))
-		c.ca = c.newCA(year)
-		c.issue(c.ca, year, nodes...)
+		op := &operator{t: t, agents: make(map[string]*process)}
+		op.Cluster = simhost.NewCluster(t, simhost.Options{
+			Machines: nodes,
+			Link:     lab.Link{Delay: delay},
+			Seed:     1,
+			Dir:      dir,
+			MaxConns: 100,
+		})
+		op.WriteFile(simhost.TokenFile, apiToken)
+		op.ca = op.newCA(year)
+		op.issue(op.ca, year, nodes...)
 		defer func() {
-			for name := range c.agents {
-				c.stop(name, os.Kill)
+			for name := range op.agents {
+				op.stop(name, os.Kill)
 			}
 			time.Sleep(time.Minute)
 		}()
-		test(c)
+		test(op)
 	})
 }
 
 const year = 365 * 24 * time.Hour
 
-func (c *cluster) must(err error) {
-	c.t.Helper()
+func (op *operator) must(err error) {
+	op.t.Helper()
 	if err != nil {
-		c.t.Fatal(err)
+		op.t.Fatal(err)
 	}
 }
 
-func (c *cluster) path(name string) string { return filepath.Join(c.dir, name) }
-
-func (c *cluster) write(name string, text []byte) {
-	c.must(os.MkdirAll(filepath.Dir(c.path(name)), 0o700))
-	c.must(os.WriteFile(c.path(name), text, 0o600))
+func (op *operator) newCA(life time.Duration) *testca.CA {
+	return testca.New(op.t, testca.ValidFor(life))
 }
 
-func (c *cluster) newCA(life time.Duration) *testca.CA { return testca.New(c.t, testca.ValidFor(life)) }
-
 // issue gives nodes new certificates, and makes them trust only that CA.
-func (c *cluster) issue(ca *testca.CA, life time.Duration, names ...string) {
+func (op *operator) issue(ca *testca.CA, life time.Duration, names ...string) {
 	for _, name := range names {
 		issue := ca.Member
 		if name == edge {
 			issue = ca.Client
 		}
-		ca.Write(c.path(name), issue("dmutex", name, testca.ValidFor(life)))
+		ca.Write(op.Path(name), issue("dmutex", name, testca.ValidFor(life)))
 	}
 }
 
 // share replaces the credentials of nodes by a new secret.
-func (c *cluster) share(names ...string) {
+func (op *operator) share(names ...string) {
 	secret := keygen.NewSecret()
 	for _, name := range names {
-		c.must(os.RemoveAll(c.path(name)))
-		c.write(name+"/"+mtls.SecretFile, []byte(secret))
+		op.must(os.RemoveAll(op.Path(name)))
+		op.WriteFile(name+"/"+mtls.SecretFile, secret)
 	}
 }
 
 // start starts agents, and lets each found the cluster.
-func (c *cluster) start(names ...string) {
+func (op *operator) start(names ...string) {
 	for _, name := range names {
-		c.launch(name)
-		go func(n *dmutex.Node) { _ = n.Init(c.t.Context()) }(c.node(name))
+		op.launch(name)
+		go func(n *dmutex.Node) { _ = n.Init(op.t.Context()) }(op.node(name))
 	}
 }
 
 // launch starts agents. An agent without a directory of credentials runs without TLS.
-func (c *cluster) launch(names ...string) {
-	var peers []string
-	for _, name := range members() {
-		peers = append(peers, name+"="+c.net.Machine(name).Addr(peerPort))
-	}
+func (op *operator) launch(names ...string) {
 	for _, name := range names {
-		args := append(c.apiFlags(name), "--name", name, "--peers", strings.Join(peers, ","), "--state", c.path("absent/state"))
-		if name == edge {
-			args = append(args, "--client")
-		} else {
-			args = append(args, "--ttl", ttl.String())
+		settings := simhost.Settings{
+			Name:     name,
+			Peers:    op.Peers(members()),
+			Client:   name == edge,
+			StateDir: op.Path("absent/state"),
 		}
-		if _, err := os.Stat(c.path(name)); err == nil {
-			args = append(args, "--keys", c.path(name))
-		} else {
-			args = append(args, "--insecure")
+		if name != edge {
+			settings.TTL = ttl
 		}
-		p := c.newProcess(name)
-		c.agents[name] = p
-		go p.Run(context.Background(), cli.Streams{Out: p, Err: p}, append([]string{"agent"}, args...)...)
+		if _, err := os.Stat(op.Path(name)); err == nil {
+			settings.Keys = op.Path(name)
+		}
+		p := op.newProcess(name)
+		op.agents[name] = p
+		op.StartAgent(context.Background(), p.Process, simhost.AgentOptions{Settings: &settings, Log: p})
 		select {
 		case <-p.Started():
 		case <-p.Exited():
-			c.t.Fatalf("%s does not start: %s", name, p.log())
+			op.t.Fatalf("%s does not start: %s", name, p.log())
 		}
 	}
 }
 
-func (c *cluster) stop(name string, sig os.Signal) {
-	p := c.agents[name]
-	delete(c.agents, name)
+func (op *operator) stop(name string, sig os.Signal) {
+	p := op.agents[name]
+	delete(op.agents, name)
 	p.Signal(sig)
 	if p.Node() != nil { // An impostor runs no command.
 		<-p.Exited()
 	}
 }
 
-func (c *cluster) node(name string) *dmutex.Node { return c.agents[name].Node() }
-
-func (c *cluster) apiFlags(name string) []string {
-	return []string{"--api", c.net.Machine(name).Addr(apiPort), "--api-token-file", c.path("token")}
-}
+func (op *operator) node(name string) *dmutex.Node { return op.agents[name].Node() }
 
 // command runs dmutex on the machine of a node, and returns its output on one line.
-func (c *cluster) command(name, line string) string {
-	_, output := c.run(name, line)
+func (op *operator) command(name, line string) string {
+	_, output := op.run(name, line)
 	return output
 }
 
 // run is like command, and also returns the exit status.
-func (c *cluster) run(name, line string) (status int, output string) {
-	return c.runIn(c.newProcess(name), name, line)
+func (op *operator) run(name, line string) (status int, output string) {
+	return op.runIn(op.newProcess(name), name, line)
 }
 
 // runIn is like run, in a process that the caller may kill.
-func (c *cluster) runIn(p *process, name, line string) (status int, output string) {
+func (op *operator) runIn(p *process, name, line string) (status int, output string) {
 	// With a closed pipe, "lock" without a command fails only after it has acquired the lock. If it
 	// kept the lock, the agent would watch the real process, and virtual time would stop.
 	in, writer, err := os.Pipe()
-	c.must(err)
-	c.must(writer.Close())
+	op.must(err)
+	op.must(writer.Close())
 	defer in.Close()
-	out, err := os.CreateTemp(c.dir, "output")
-	c.must(err)
-	defer out.Close()
-	status = p.Run(c.t.Context(), cli.Streams{In: in, Out: out, Err: out}, append(strings.Fields(line), c.apiFlags(name)...)...)
-	text, err := os.ReadFile(out.Name())
-	c.must(err)
-	return status, strings.Join(strings.Fields(string(text)), " ")
+	status, output = op.RunCommand(op.t.Context(), p.Process, in, append(strings.Fields(line), op.APIFlags(name)...)...)
+	return status, strings.Join(strings.Fields(output), " ")
 }
 
 // process is one run of dmutex. It records its log.
@@ -208,8 +194,8 @@ type process struct {
 	lines []string
 }
 
-func (c *cluster) newProcess(machine string) *process {
-	return &process{Process: simhost.New(c.net.Machine(machine), 100)}
+func (op *operator) newProcess(machine string) *process {
+	return &process{Process: op.NewProcess(machine)}
 }
 
 func (p *process) Write(line []byte) (int, error) {
@@ -229,8 +215,8 @@ func (p *process) log() string {
 }
 
 // limited makes a call of the library with a time limit, and returns the text of its error.
-func (c *cluster) limited(call func(ctx context.Context) error) string {
-	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+func (op *operator) limited(call func(ctx context.Context) error) string {
+	ctx, cancel := context.WithTimeout(op.t.Context(), 5*time.Second)
 	defer cancel()
 	return fmt.Sprint(call(ctx))
 }

@@ -1,5 +1,3 @@
-// Package simhost runs the dmutex program on a simulated machine, in virtual time. It is the
-// counterpart of package fleet, which runs real processes.
 package simhost
 
 import (
@@ -21,6 +19,7 @@ type Process struct {
 	// OnEvent, if set, receives the events of the agent's node.
 	OnEvent func(status.Event)
 
+	machine  string
 	maxConns int
 	node     atomic.Pointer[dmutex.Node]
 	started  chan struct{}
@@ -29,17 +28,6 @@ type Process struct {
 }
 
 var _ agent.Host = (*Process)(nil)
-
-// New returns a new process on a machine. The API of an agent in that process may keep maxConns
-// connections open.
-func New(machine *lab.Machine, maxConns int) *Process {
-	return &Process{
-		Process:  machine.Start(),
-		maxConns: maxConns,
-		started:  make(chan struct{}),
-		exited:   make(chan struct{}),
-	}
-}
 
 // Run runs a command until it exits, and returns its exit status. It then kills the process, which
 // closes its sockets. Run must be called only once.
