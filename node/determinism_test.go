@@ -35,7 +35,7 @@ func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 		default:
 			// Use several locks, so that a dependence on map order would show.
 			for i := range 5 {
-				c.lockWith(name, fmt.Sprint("lock", rng.IntN(20)), CallOptions{Watch: i == 0})
+				c.lockWith(name, fmt.Sprint("lock", rng.IntN(20)), CallOptions{ReportWait: i == 0})
 			}
 			c.nodes[name].Cancel(c.clock(name), c.calls)
 			c.collect(name)

@@ -59,7 +59,7 @@ const (
 	// or a Write, and Round for a Scan.
 	EventValue
 
-	// The events of this group are emitted only while [Core.Observe] is on.
+	// The events of this group are emitted only while [Core.SetVerbose] is on.
 
 	// EventRequested reports that this node started to request Lock under ID. If the request
 	// replaces a withdrawn one (R23), Previous is the ID of the withdrawn request.
@@ -221,7 +221,7 @@ type Event struct {
 	Loss     LossReason
 	Operator string // The operator who has forced the lease, or has asked its caller to step down.
 
-	// These fields belong to the events that Observe enables.
+	// These fields belong to the events that SetVerbose enables.
 	Previous   RequestID
 	Owner      string
 	OwnerID    RequestID

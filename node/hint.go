@@ -25,13 +25,13 @@ const (
 // Hint reports what the transport or gossip has observed about another node, such as a refused
 // connection. A hint about an unknown node is ignored.
 func (n *Core) Hint(now Instant, h Hint) {
-	n.settle(now)
+	n.runUntilIdle(now)
 	if h.Kind == HintDisconnected {
 		n.handleDisconnect(h.Peer)
 	} else if p := n.peer(h.Peer); p != nil && p.id != n.self && !n.stopped {
 		n.applyHint(p, h.Kind)
 	}
-	n.settle(now)
+	n.runUntilIdle(now)
 }
 
 // applyHint updates the failure detector with what the transport or gossip has observed about

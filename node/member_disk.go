@@ -101,8 +101,8 @@ func (n *Core) PersistentState() PersistentState { return n.disk.written }
 // true only if the state will survive a power failure. After a failure, the directory may contain
 // either the previous or the new state, and the node requests another write later.
 func (n *Core) Written(now Instant, ok bool) {
-	n.settle(now)
-	defer n.settle(now)
+	n.runUntilIdle(now)
+	defer n.runUntilIdle(now)
 	d := &n.disk
 	state := d.writing
 	if state == nil {

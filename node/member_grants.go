@@ -85,13 +85,13 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	// R5: a new request takes the room of the one that it supersedes.
 	if q != nil {
 		mb.holderLog.ended(q, m.Outcome)
-		mb.observeEnd(q, EndSuperseded)
+		mb.emitEnded(q, EndSuperseded)
 		mb.remove(q)
 	} else if !mb.hasRoom(mb.locks[lock], m.Holding) {
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
-	mb.admit(mb.lockState(lock), s, m)
+	mb.grantOrQueue(mb.lockState(lock), s, m)
 }
 
 // hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l
@@ -124,8 +124,8 @@ func (mb *member) needsPoll(l *lockState) bool {
 	return mb.isContended(l) || slices.ContainsFunc(l.grants, (*queuedRequest).mayMissGrant)
 }
 
-// admit queues a new request, and grants it if R1 allows that.
-func (mb *member) admit(l *lockState, s *session, m *Message) {
+// grantOrQueue queues a new request, and grants it if R1 allows that.
+func (mb *member) grantOrQueue(l *lockState, s *session, m *Message) {
 	q := mb.freeRequests.get()
 	*q = queuedRequest{
 		session:  s,
@@ -142,7 +142,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	}
 	mb.addRequest(q)
 	first := !mb.isContended(l)
-	mb.insert(l, q) // R2
+	mb.enqueue(l, q) // R2
 	mb.grantNext(l)
 	if q.isGranted() {
 		if m.Holding {
@@ -155,7 +155,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		return
 	}
 	mb.validateSoon(q, first)
-	if mb.observing {
+	if mb.verbose {
 		owner := mb.ownerFor(q)
 		mb.emit(Event{
 			Type:    EventQueued,
@@ -267,9 +267,9 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.grantNumber++
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
-	mb.watchSilence(q)
+	mb.setSilenceTimer(q)
 	mb.sendGrant(q, mb.acceptEarly(q))
-	if mb.observing {
+	if mb.verbose {
 		mb.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
 	}
 	mb.watchTable.changed(l)
@@ -461,9 +461,9 @@ func (mb *member) handleYield(s *session, m *Message) {
 		return
 	}
 	l := q.lock
-	mb.observeEnd(q, EndYielded)
+	mb.emitEnded(q, EndYielded)
 	mb.revoke(q)
-	mb.insert(l, q)
+	mb.enqueue(l, q)
 	// Send the yielding node its position and the new owner of the grant, which may differ from the
 	// node that the Inquire named.
 	mb.grantNext(l)
@@ -513,15 +513,15 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 // free.
 func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 	l := q.lock
-	mb.observeEnd(q, end)
+	mb.emitEnded(q, end)
 	mb.remove(q)
 	mb.grantNext(l)
 }
 
-// observeEnd emits EventEnded for a request or a grant that is about to end. It reports a timeout
+// emitEnded emits EventEnded for a request or a grant that is about to end. It reports a timeout
 // even if tracing is off, because no message reveals it.
-func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
-	if mb.observing || end == EndTimedOut {
+func (mb *member) emitEnded(q *queuedRequest, end EndReason) {
+	if mb.verbose || end == EndTimedOut {
 		mb.emit(Event{
 			Type:       EventEnded,
 			Peer:       q.session.key.name,

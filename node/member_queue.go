@@ -57,8 +57,8 @@ func (q *queuedRequest) before(other *queuedRequest) bool {
 // tiebreak hashes the request ID. All members compute the same value.
 func (q *queuedRequest) tiebreak() uint64 { return mix(q.session.key.inc.Random, q.id) }
 
-// insert adds a request to the queue of a lock at its sorted position.
-func (mb *member) insert(l *lockState, q *queuedRequest) {
+// enqueue adds a request to the queue of a lock at its sorted position.
+func (mb *member) enqueue(l *lockState, q *queuedRequest) {
 	i, _ := slices.BinarySearchFunc(l.queue, q, func(a, b *queuedRequest) int {
 		if a.before(b) {
 			return -1
@@ -104,7 +104,7 @@ func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
 	q.time = time
 	q.holding = holding
 	if i >= 0 {
-		mb.insert(l, q)
+		mb.enqueue(l, q)
 	}
 }
 

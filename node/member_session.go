@@ -349,7 +349,7 @@ func (mb *member) endRequests(requests []*queuedRequest, end EndReason) {
 	var names []string
 	for _, q := range requests {
 		names = append(names, q.name)
-		mb.observeEnd(q, end)
+		mb.emitEnded(q, end)
 		mb.remove(q)
 	}
 	for _, name := range locksOf(names) {

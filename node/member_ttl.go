@@ -11,8 +11,8 @@ func (mb *member) timeoutOf(q *queuedRequest) Duration {
 	return withDrift(q.ttl, mb.cfg.Drift)
 }
 
-// watchSilence makes the timer of a session fire in time for the timeout of a grant.
-func (mb *member) watchSilence(q *queuedRequest) {
+// setSilenceTimer makes the timer of a session fire in time for the timeout of a grant.
+func (mb *member) setSilenceTimer(q *queuedRequest) {
 	s := q.session
 	if timeout := mb.timeoutOf(q); timeout < s.timeout {
 		s.timeout = timeout
@@ -33,7 +33,7 @@ func (mb *member) endSilentGrants(s *session) {
 		if silence >= mb.timeoutOf(q) { // R72
 			ended = append(ended, q)
 		} else {
-			mb.watchSilence(q)
+			mb.setSilenceTimer(q)
 		}
 	}
 	mb.holderLog.requestsTimedOut(ended)

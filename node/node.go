@@ -34,7 +34,7 @@ func New(cfg Config, now Instant, wall int64) (*Core, error) {
 	n.publishPeers()
 	n.startMember()
 	n.startRequester()
-	n.settle(now)
+	n.runUntilIdle(now)
 	return n, nil
 }
 
@@ -108,31 +108,31 @@ func (n *Core) NextTick() Instant {
 // periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster. It also
 // lets values expire. Mutual exclusion does not depend on it.
 func (n *Core) SetWallClock(now Instant, wall int64) {
-	n.settle(now)
+	n.runUntilIdle(now)
 	n.wallOffset = wall - int64(n.now)
 }
 
 // Lock starts to acquire a lock under a new call ID. The call ends with [EventAcquired] or
 // [EventFailed].
 func (n *Core) Lock(now Instant, call CallID, lock string, opt CallOptions) {
-	n.settle(now)
+	n.runUntilIdle(now)
 	n.startCall(call, lock, opt)
-	n.settle(now)
+	n.runUntilIdle(now)
 }
 
 // Cancel ends a waiting call with [EventFailed]. If another local caller waits for the same lock,
 // that caller inherits the place in the queue. Cancel returns false if the call has already
 // acquired the lock or has ended.
 func (n *Core) Cancel(now Instant, call CallID) bool {
-	n.settle(now)
-	defer n.settle(now)
+	n.runUntilIdle(now)
+	defer n.runUntilIdle(now)
 	return n.cancel(call)
 }
 
 // Unlock ends the lease of a call. It reports whether the call held the lock until now.
 func (n *Core) Unlock(now Instant, call CallID) bool {
-	n.settle(now)
-	defer n.settle(now)
+	n.runUntilIdle(now)
+	defer n.runUntilIdle(now)
 	return n.unlock(call)
 }
 
@@ -148,8 +148,8 @@ func (n *Core) PreventHandoff(call CallID) {
 // lease ends first. RequestToken does nothing if the call holds no lease or is a reader. It
 // returns [ErrNoDirectory] if the members cannot issue tokens.
 func (n *Core) RequestToken(now Instant, call CallID) error {
-	n.settle(now)
-	defer n.settle(now)
+	n.runUntilIdle(now)
+	defer n.runUntilIdle(now)
 	c := n.callers.lease(call)
 	if c == nil || c.local.isShare() { // R57
 		return nil
@@ -164,7 +164,7 @@ func (n *Core) RequestToken(now Instant, call CallID) error {
 // Deadline returns when the call's lease expires if the node receives no further message. The
 // second result is false if the call holds no lease.
 func (n *Core) Deadline(now Instant, call CallID) (Instant, bool) {
-	n.settle(now)
+	n.runUntilIdle(now)
 	c := n.callers.lease(call)
 	if c == nil {
 		return 0, false
@@ -190,14 +190,14 @@ func (n *Core) Leaseholder(lock string) (CallID, bool) {
 // there is such a lease, Shutdown sends no Goodbye, and the members keep its grants until they time
 // this node out.
 func (n *Core) Shutdown(now Instant) {
-	n.settle(now)
+	n.runUntilIdle(now)
 	if n.isRunning() {
 		n.shutdown()
 	}
 	n.closed = true
-	n.settle(now)
+	n.runUntilIdle(now)
 }
 
-// Observe enables or disables the events that trace requests and grants, from [EventRequested] to
+// SetVerbose enables or disables the events that trace requests and grants, from [EventRequested] to
 // [EventStartupWaitOver]. They are disabled by default, and they do not affect the protocol.
-func (n *Core) Observe(on bool) { n.observing = on }
+func (n *Core) SetVerbose(on bool) { n.verbose = on }

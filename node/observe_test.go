@@ -36,7 +36,7 @@ func (c *cluster) story(id RequestID) []string {
 
 func (c *cluster) observe() *cluster {
 	for _, name := range sortedKeys(c.nodes) {
-		c.nodes[name].Observe(true)
+		c.nodes[name].SetVerbose(true)
 	}
 	return c
 }

@@ -20,8 +20,8 @@ var ErrFixedList = membership.ErrFixedList
 // A member of a fixed list can change only addresses, and gets [ErrFixedList] otherwise. A client
 // cannot list itself. After an error, nothing has changed.
 func (n *Core) SetPeers(now Instant, members []string, addrs map[string]string) error {
-	n.settle(now)
-	defer n.settle(now)
+	n.runUntilIdle(now)
+	defer n.runUntilIdle(now)
 	next := n.cfg
 	next.Members = members
 	next.Addrs = addrs
@@ -41,9 +41,9 @@ func (n *Core) SetPeers(now Instant, members []string, addrs map[string]string) 
 // knows a cluster, has no state directory or is standalone.
 func (n *Core) SetFounding(now Instant, founding bool) {
 	n.membership.SetFounding(founding) // The timers that are due must not see the previous value.
-	n.settle(now)
+	n.runUntilIdle(now)
 	n.advanceMembership()
-	n.settle(now)
+	n.runUntilIdle(now)
 }
 
 // Configuration returns the latest committed configuration that the node uses, or nil if the node
@@ -148,12 +148,12 @@ func (n *Core) handleMembership(m *Message) {
 	}
 }
 
-// admits reports whether a message of the lock protocol may be handled (R37). It also makes sure
+// acceptsSender reports whether a message of the lock protocol may be handled (R37). It also makes sure
 // that the sender and this node learn of each other's configuration if the two differ.
 //
 // The argument p is the sender, or nil if the sender is not a voter. The argument namesake is the
 // peer with the sender's name, whatever its directory is, or nil if there is none.
-func (sh *shared) admits(p, namesake *peer, m *Message) bool {
+func (sh *shared) acceptsSender(p, namesake *peer, m *Message) bool {
 	c := sh.latest()
 	otherCluster := m.Cluster != c.Cluster && m.Cluster != 0
 	if m.Type.FromMember() {

@@ -14,7 +14,7 @@ func (n *Core) Distance() Duration { return n.maxDistance(n.upSet()) }
 
 // Obstacle returns the members that a new call could not use.
 func (n *Core) Obstacle(now Instant) WaitInfo {
-	n.settle(now)
+	n.runUntilIdle(now)
 	return n.callers.memberInfo(n.upSet())
 }
 

@@ -57,10 +57,10 @@ func (lc *lockCache) add(r *request) {
 	lc.timers.set(r, r.cachedUntil)
 }
 
-// workCached gives a cached lock to a new caller, or releases the lock when its time is up (R51).
+// advanceCached gives a cached lock to a new caller, or releases the lock when its time is up (R51).
 // No caller relied on the lock while it was cached, so it only matters whether the grants suffice
 // now.
-func (rq *requester) workCached(r *request) {
+func (rq *requester) advanceCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
 		if d := rq.validity.deadlines(r); d.until > rq.now && !r.local.queue[0].longHold {

@@ -88,8 +88,8 @@ func TestR25_RestoredLeaseIsLimited(t *testing.T) {
 		c.run(5 * Millisecond)
 		holder = next
 	}
-	if leases != 1+maxHandoffs {
-		t.Errorf("x served %d leases before the waiter, want %d", leases, 1+maxHandoffs)
+	if leases != 1+maxLocalHandoffs {
+		t.Errorf("x served %d leases before the waiter, want %d", leases, 1+maxLocalHandoffs)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestLocalCallerInheritsTheRequest(t *testing.T) {
 // unreachable members.
 func TestCanceledCallReportsWhyItWaited(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.lock(1, CallOptions{Watch: true})
+	s.lock(1, CallOptions{ReportWait: true})
 	s.answer("b", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2})
 	if e := findEvent(s.events, EventWaiting, 1); e == nil || e.Wait.Owner != "y" || e.Wait.Ahead != 2 {
 		t.Errorf("want to be told of y, got %+v", e)

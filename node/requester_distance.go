@@ -20,9 +20,9 @@ type distance struct {
 // samplesToRise is the number of consecutive longer samples after which a distance rises.
 const samplesToRise = 8
 
-// observe updates the distance with a measured round trip. Jitter only adds to a round trip, so one
+// addSample updates the distance with a measured round trip. Jitter only adds to a round trip, so one
 // shorter sample lowers the distance, whereas only a lasting change raises it.
-func (d *distance) observe(sample Duration) {
+func (d *distance) addSample(sample Duration) {
 	switch {
 	case sample < d.trip-d.trip/16:
 		*d = distance{trip: sample}
@@ -48,13 +48,13 @@ func (sh *shared) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
 		return up
 	}
 	// Bottleneck maximizes the lowest value in a quorum, so the distances are negated.
-	for i := range sh.values {
-		sh.values[i] = -int64(forever)
+	for i := range sh.weights {
+		sh.weights[i] = -int64(forever)
 		if up.Has(i) {
-			sh.values[i] = -int64(sh.peers[i].distance.trip)
+			sh.weights[i] = -int64(sh.peers[i].distance.trip)
 		}
 	}
-	nearest := Duration(-tree.Bottleneck(sh.values))
+	nearest := Duration(-tree.Bottleneck(sh.weights))
 	return up.Filter(func(i int) bool { return sh.peers[i].distance.trip <= nearest+max(nearest/16, minSaving) })
 }
 

@@ -77,7 +77,7 @@ func TestR64_JitterDoesNotMoveADistance(t *testing.T) {
 				sample = 20 * trip // A packet was lost, or a process stalled.
 			}
 			before := d.trip
-			if d.observe(sample); d.trip != before {
+			if d.addSample(sample); d.trip != before {
 				changes++
 			}
 		}
@@ -93,12 +93,12 @@ func TestR64_DistanceFollowsALastingChange(t *testing.T) {
 		if d.trip != 100 {
 			t.Fatalf("the distance is %d after %d longer samples, want 100", d.trip, i)
 		}
-		d.observe(sample)
+		d.addSample(sample)
 	}
 	if d.trip != 200 {
 		t.Errorf("the distance is %d after 8 longer samples, want 200", d.trip)
 	}
-	if d.observe(50); d.trip != 50 {
+	if d.addSample(50); d.trip != 50 {
 		t.Errorf("the distance is %d after a shorter sample, want 50", d.trip)
 	}
 }

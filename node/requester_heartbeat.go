@@ -241,7 +241,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 		rq.timers.setEarlier(&rq.peerTimer, rq.now)
 	}
 	rq.extendShortGrants(p, m)
-	rq.callers.markUnnotified()
+	rq.callers.scheduleUnnotified()
 }
 
 // isReplaced reports whether a newer process runs under this node's name (R30). It takes two

@@ -20,16 +20,16 @@ type pacer struct {
 	repeat    bool // Another pass must follow the current one.
 }
 
-// markPaced schedules a request to be examined in this step. If the request holds or has lost its
+// schedulePaced schedules a request to be examined in this step. If the request holds or has lost its
 // lock, and batchSize requests have already been scheduled in the current pacing interval,
-// markPaced postpones the request to a later interval.
-func (rt *requestTable) markPaced(r *request) {
+// schedulePaced postpones the request to a later interval.
+func (rt *requestTable) schedulePaced(r *request) {
 	p := &rt.pacer
 	paced := r.state == requestHolding || r.expired
 	switch {
-	case r.postponed, r.marked:
+	case r.postponed, r.scheduled:
 	case !paced, len(p.backlog) == 0 && rt.takeFromBatch():
-		rt.mark(r)
+		rt.schedule(r)
 	default:
 		r.postponed = true
 		p.backlog = append(p.backlog, r)
@@ -37,10 +37,10 @@ func (rt *requestTable) markPaced(r *request) {
 	}
 }
 
-// markAllPaced schedules all requests to be examined, as fast as the pacing allows.
-func (rt *requestTable) markAllPaced() {
+// scheduleAllPaced schedules all requests to be examined, as fast as the pacing allows.
+func (rt *requestTable) scheduleAllPaced() {
 	rt.pacer.repeat = true
-	rt.markNextBatch()
+	rt.scheduleNextBatch()
 }
 
 // takeFromBatch reports whether one more request may be examined in the current pacing interval,
@@ -55,9 +55,9 @@ func (rt *requestTable) takeFromBatch() bool {
 	return p.used <= batchSize
 }
 
-// markNextBatch schedules as many requests as the current interval allows. The backlog and the pass
+// scheduleNextBatch schedules as many requests as the current interval allows. The backlog and the pass
 // take turns, so that neither can starve the other.
-func (rt *requestTable) markNextBatch() {
+func (rt *requestTable) scheduleNextBatch() {
 	p := &rt.pacer
 	for p.continuesPass(len(rt.requests)) || len(p.backlog) > 0 {
 		if !rt.takeFromBatch() {
@@ -67,12 +67,12 @@ func (rt *requestTable) markNextBatch() {
 		passIsNext := len(p.backlog) == 0 || p.used%2 == 0
 		if p.unvisited > 0 && passIsNext {
 			p.unvisited--
-			rt.mark(rt.requests[p.unvisited])
+			rt.schedule(rt.requests[p.unvisited])
 			continue
 		}
 		if r := p.backlog[0]; r.postponed { // The flag is cleared if the request has ended.
 			r.postponed = false
-			rt.mark(r)
+			rt.schedule(r)
 		}
 		p.backlog = p.backlog[1:]
 	}

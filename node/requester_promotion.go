@@ -33,7 +33,7 @@ func (rq *requester) promoteCaller(l *localLock, host string, at Timestamp) bool
 	if l.req.state != requestHolding {
 		rq.followPromotion(l.req)
 	}
-	rq.mark(l.req)
+	rq.schedule(l.req)
 	return true
 }
 

@@ -16,7 +16,7 @@ type slotCall struct {
 // askSlot starts a call of the semaphore S, and waits until the call has a slot or a place in line.
 func (c *cluster) askSlot(name string, limit int) slotCall {
 	c.tb.Helper()
-	call := c.lockWith(name, lockS, CallOptions{Limit: limit, Resumable: true, Watch: true})
+	call := c.lockWith(name, lockS, CallOptions{Limit: limit, Resumable: true, ReportWait: true})
 	c.run(oneT / 50)
 	return slotCall{name, call}
 }

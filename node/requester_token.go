@@ -60,7 +60,7 @@ func (tc *committer) requestToken(c *caller) {
 		tc.emit(Event{Type: EventToken, Call: c.id, Lock: l.name, Token: l.commit.token})
 	case !l.commit.active:
 		tc.propose(l.req, l.req.highestToken())
-		tc.table.mark(l.req)
+		tc.table.schedule(l.req)
 	}
 }
 
@@ -97,9 +97,9 @@ func (tc *committer) propose(r *request, mark uint64) {
 	r.local.commit = tokenCommit{active: true, token: r.proposed}
 }
 
-// workCommit delivers the token that the lease has requested once a proposal is committed. Until
+// advance delivers the token that the lease has requested once a proposal is committed. Until
 // then, it sends the proposal to the members.
-func (tc *committer) workCommit(r *request) {
+func (tc *committer) advance(r *request) {
 	c := &r.local.commit
 	if !c.active {
 		return
@@ -254,5 +254,5 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 		c.sentToken = 0
 		p.refusesTokens = true
 	}
-	tc.table.mark(r)
+	tc.table.schedule(r)
 }

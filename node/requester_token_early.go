@@ -31,10 +31,10 @@ type earlyAcceptance struct {
 // has been idle, so it follows the timestamp only modulo a fraction of the reserve.
 func (tc *committer) earlyProposal(t Timestamp) uint64 {
 	for i := range tc.peers {
-		tc.values[i] = int64(tc.peers[i].highestToken)
+		tc.weights[i] = int64(tc.peers[i].highestToken)
 	}
 	// A majority knows each committed token, and one faulty member cannot raise this value.
-	highest := uint64(kthLargest(tc.values, quorum.Majority(len(tc.peers))))
+	highest := uint64(kthLargest(tc.weights, quorum.Majority(len(tc.peers))))
 	if highest > MaxToken/2 {
 		return 0 // A wrong message has used up one lock's tokens. The other locks must not follow.
 	}

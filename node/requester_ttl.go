@@ -78,7 +78,7 @@ func (rq *requester) extendShortGrants(p *peer, m *Message) {
 			pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
 		default:
 			pr.until = 0
-			rq.markPaced(r)
+			rq.schedulePaced(r)
 		}
 	}
 }

@@ -199,7 +199,7 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 		index:   make(map[string]int),
 		self:    -1,
 		nearest: make([]int, len(c.Voters)),
-		values:  make([]int64, len(c.Voters)),
+		weights:  make([]int64, len(c.Voters)),
 	}
 	var was numbering
 	for i, v := range c.Voters {

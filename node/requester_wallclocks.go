@@ -36,10 +36,10 @@ func (rq *requester) readWallClock(p *peer, m *Message) {
 // place them unfairly early or late. So have the requests beyond a horizon that has fallen.
 func (rq *requester) updateAgreedTime() {
 	for i := range rq.peers {
-		rq.values[i] = cmp.Or(rq.peers[i].wallOffset, rq.wallOffset)
+		rq.weights[i] = cmp.Or(rq.peers[i].wallOffset, rq.wallOffset)
 	}
 	before := rq.hybridClock
-	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
+	rq.agreedOffset = kthLargest(rq.weights, quorum.Majority(len(rq.peers)))
 	rq.horizonOffset = rq.horizon()
 	ttl := int64(rq.timing.ttl)
 	switch jump := rq.agreedOffset - before.agreedOffset; {
@@ -53,7 +53,7 @@ func (rq *requester) updateAgreedTime() {
 // horizon returns the highest agreed time that any node can have computed, as an offset from this
 // node's monotonic clock. Other nodes may assume any time for the members that are silent.
 func (rq *requester) horizon() int64 {
-	heard := rq.values[:0]
+	heard := rq.weights[:0]
 	for i := range rq.peers {
 		if p := &rq.peers[i]; p.wallOffset != 0 && !rq.suspected(p) {
 			heard = append(heard, p.wallOffset)

@@ -122,7 +122,7 @@ func (sh *shared) grantsTo(name string) bool {
 // outbox collects the output of a node until Core.TakeOutput is called.
 type outbox struct {
 	out       Output
-	observing bool   // Core.Observe has enabled the events that trace requests and grants.
+	verbose bool   // Core.SetVerbose has enabled the events that trace requests and grants.
 	tracer    Tracer // The value of Config.Tracer.
 }
 
@@ -134,10 +134,10 @@ func (o *outbox) emit(e Event) {
 	o.out.Events = append(o.out.Events, e)
 }
 
-// observe queues an event only if Core.Observe has enabled tracing. An Event is large, so code that
-// runs for every lock tests o.observing itself and does not build the event in vain.
-func (o *outbox) observe(e Event) {
-	if o.observing {
+// emitVerbose queues an event only if Core.SetVerbose has enabled tracing. An Event is large, so code that
+// runs for every lock tests o.verbose itself and does not build the event in vain.
+func (o *outbox) emitVerbose(e Event) {
+	if o.verbose {
 		o.emit(e)
 	}
 }

@@ -25,8 +25,8 @@ func (n *Core) Values() Values { return Values{n} }
 // as read only after a Write has succeeded, which may write the same value. A failed Read has
 // changed nothing.
 func (v Values) Read(now Instant, call CallID, space value.Space) bool {
-	v.n.settle(now)
-	defer v.n.settle(now)
+	v.n.runUntilIdle(now)
+	defer v.n.runUntilIdle(now)
 	c := v.n.callers.exclusiveLease(call)
 	if c == nil {
 		return false
@@ -45,8 +45,8 @@ func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 // first. A Write that fails or gets no result may still have happened, and must be followed by a
 // Read.
 func (v Values) Write(now Instant, call CallID, space value.Space, next value.Value) bool {
-	v.n.settle(now)
-	defer v.n.settle(now)
+	v.n.runUntilIdle(now)
+	defer v.n.runUntilIdle(now)
 	c := v.n.callers.exclusiveLease(call)
 	if c != nil {
 		v.n.valueMachine.Write(uint64(call), value.Key{Space: space, Lock: c.local.name}, next)
@@ -58,8 +58,8 @@ func (v Values) Write(now Instant, call CallID, space value.Space, next value.Va
 // [EventValue] with the returned round. It arrives within a lease TTL and a quarter. The driver
 // must limit the number of scans in progress.
 func (v Values) Scan(now Instant, q value.Query) (round uint64) {
-	v.n.settle(now)
-	defer v.n.settle(now)
+	v.n.runUntilIdle(now)
+	defer v.n.runUntilIdle(now)
 	v.n.heartbeat.wake()
 	return v.n.valueMachine.Scan(q)
 }
@@ -69,7 +69,7 @@ func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 // than a majority have reported their clocks within a lease TTL. It is ClocksDisagree if those
 // clocks are too far apart. A resting client uses the clocks that it knew before its rest (R71).
 func (v Values) Time(now Instant) (value.Clocks, value.Failure) {
-	v.n.settle(now)
+	v.n.runUntilIdle(now)
 	return v.n.valueMachine.Time()
 }
 
@@ -77,9 +77,9 @@ func (v Values) Time(now Instant) (value.Clocks, value.Failure) {
 // true only if the batch, all earlier batches and [Config].Log will survive a power failure.
 // After a failure, the node requests another batch later.
 func (v Values) Appended(now Instant, ok bool) {
-	v.n.settle(now)
+	v.n.runUntilIdle(now)
 	v.n.valueMachine.Appended(ok)
-	v.n.settle(now)
+	v.n.runUntilIdle(now)
 }
 
 // Operations returns the number of calls of Read and Write that have no result yet.
@@ -238,7 +238,7 @@ func (h valueHost) IncludesGranters(call, version uint64, voters []string) bool 
 func (h valueHost) RequestAllGrants(call uint64) {
 	r := h.n.callers.byID[CallID(call)].local.req
 	r.refused = true
-	h.n.mark(r)
+	h.n.schedule(r)
 }
 
 func (h valueHost) Report(call, round uint64, result *value.Result) {

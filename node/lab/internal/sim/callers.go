@@ -144,7 +144,7 @@ func (s *callers) begin(c *call) {
 	s.ask(c, node.CallOptions{
 		Try:      chance(s.rand, opt.Try),
 		LongHold: chance(s.rand, opt.Spread),
-		Watch:    chance(s.rand, 0.1),
+		ReportWait:    chance(s.rand, 0.1),
 		Label:    "x",
 		Shared:   c.shared,
 		Limit:    c.limit,

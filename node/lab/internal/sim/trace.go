@@ -230,7 +230,7 @@ func describeNodeEvent(e *node.Event) string {
 		return "inspection by " + e.Peer
 	case node.EventActionReply:
 		return fmt.Sprintf("action for %s: %v, says %s", e.Lock, e.Done, e.Peer)
-	default: // The simulator does not enable Observe, because the trace shows the messages.
+	default: // The simulator does not call SetVerbose, because the trace shows the messages.
 		return "unknown event"
 	}
 }

@@ -287,8 +287,8 @@ func hashRules() map[string]visit {
 	skip("peer.reported", "Message.Condition")
 	skip("member.holderLog", "queuedRequest.leaseBegan", "queuedRequest.older", "queuedRequest.newer")
 	// These fields are scratch space, or are empty between steps.
-	skip("requestTable.free", "requestTable.marked", "requester.validity")
-	skip("peerTable.nearest", "peerTable.values", "outbox.out", "outbox.tracer")
+	skip("requestTable.free", "requestTable.scheduled", "requester.validity")
+	skip("peerTable.nearest", "peerTable.weights", "outbox.out", "outbox.tracer")
 	// These fields are constant, or follow from other fields.
 	skip("shared.cfg", "shared.timing", "shared.pacedTiming", "shared.fingerprint", "shared.published", "Machine.placeholder")
 	skip("requestTable.deadlines", "request.deadline", "requestTable.standbys", "peer.requests", "request.tally")

@@ -171,7 +171,7 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 				"Machine.cfg", "Machine.state", "Machine.written", "Machine.placeholder", "Machine.pending",
 				"contact.Message", "proposer.value", "round.request", "envelope.Message", "transfer.sources":
 			// These fields are dropped or replaced as a whole.
-			case "outbox.out", "shared.inbox", "member.freeLocks", "member.freeRequests", "requestTable.free", "requestTable.marked", "caller.reported":
+			case "outbox.out", "shared.inbox", "member.freeLocks", "member.freeRequests", "requestTable.free", "requestTable.scheduled", "caller.reported":
 			default:
 				pointers(v.Field(i), name, all)
 			}
