@@ -56,7 +56,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 			call := CallID(0)
 			for b.Loop() {
 				call++
-				clear(n.cache.streaks) // Prevent the lock from being cached.
+				clear(n.requester.cache.streaks) // Prevent the lock from being cached.
 				n.Lock(l.now, call, lockL, CallOptions{})
 				l.settle(n)
 				if !n.Unlock(l.now, call) {
@@ -74,8 +74,8 @@ func BenchmarkKeepAlive(b *testing.B) {
 	l := newLoopback(b, 3)
 	member := l.nodes["b"]
 	m := Message{
-		Type: MsgKeepAlive, From: "x", To: "b", FromIncarnation: Incarnation{Start: 2}, ToIncarnation: member.inc,
-		Fingerprint: member.fingerprint, TTL: member.timing.ttl, Cluster: member.latest().Cluster, Version: 1, Timestamp: 1, Sent: 1,
+		Type: MsgKeepAlive, From: "x", To: "b", FromIncarnation: Incarnation{Start: 2}, ToIncarnation: member.env.inc,
+		Fingerprint: member.env.fingerprint, TTL: member.env.timing.ttl, Cluster: member.env.latest().Cluster, Version: 1, Timestamp: 1, Sent: 1,
 	}
 	b.ReportAllocs()
 	for b.Loop() {

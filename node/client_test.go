@@ -45,7 +45,7 @@ func TestR35_OnlyTheRoleDecidesWhoMayAct(t *testing.T) {
 				c.PersistentState = voterState("b", configuration(1, "abc"))
 			}
 		})
-		force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.inc, 9}, Directory: test.directory}
+		force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.env.inc, 9}, Directory: test.directory}
 		if got := len(to(s.ask(test.name, force), test.name, MsgActionReply)); got != test.wantReplies {
 			t.Errorf("%s: got %d replies, want %d", test.role, got, test.wantReplies)
 		}
@@ -68,7 +68,7 @@ func TestR35_ActionNeedsTheNameOfItsNode(t *testing.T) {
 func TestR36_ClientsCannotUseUpTheLimitsOfMembers(t *testing.T) {
 	s := newMember(t, nil)
 	inspect := Message{Type: MsgInspect, Round: 1}
-	force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.inc, 9}}
+	force := Message{Type: MsgAction, Action: ActionForce, Lock: lockL, Holder: "b", ID: RequestID{s.n.env.inc, 9}}
 	relayed := Message{Type: MsgRelayed, Lock: lockL, Origin: "y"}
 	for i := range 2 * totalRateFactor {
 		s.incs["x"] = Incarnation{Start: int64(10 + i), Random: 1}
@@ -113,7 +113,7 @@ func (f flood) send(s *solo) (kept int) {
 		s.incs[name] = Incarnation{Start: int64(10 + i*f.processes/300), Random: 1}
 		s.ask(name, Message{Type: MsgRequest, Lock: f.lock(i), ID: RequestID{Counter: uint64(1 + i)}, Holding: true})
 	}
-	for _, session := range s.n.sessions {
+	for _, session := range s.n.member.sessions.byKey {
 		kept += len(session.requests)
 	}
 	return kept
@@ -131,7 +131,7 @@ func TestR32_ClientThatClaimsToHoldIsBounded(t *testing.T) {
 		if f.names == 1 {
 			s.one(s.ask("y", Message{Type: MsgRequest, Lock: lockM, ID: RequestID{Counter: 1}}), "y", MsgGrant)
 		}
-		s.wait(s.n.timing.sessionTimeout)
+		s.wait(s.n.env.timing.sessionTimeout)
 		s.one(s.request("x0", 999, 1), "x0", MsgGrant) // The room returns when the sessions end.
 		if mutant.Instrumented() {
 			mutated := newMember(t, func(c *Config) { limits(c); mutant.Enable(c, "HoldingUnbounded") })
@@ -165,7 +165,7 @@ func TestR32_WatchesEndWithTheirSession(t *testing.T) {
 		s.incs["x"] = Incarnation{Start: int64(10 + i), Random: 1}
 		s.keepAlive("x")
 		s.one(s.ask("x", Message{Type: MsgWatch, Lock: fmt.Sprint(i)}), "x", MsgWatchReply)
-		if got := len(s.n.watchTable.watched); got > maxIncarnations {
+		if got := len(s.n.member.watchTable.watched); got > maxIncarnations {
 			t.Fatalf("%d locks are watched by at most %d sessions with one watch each", got, maxIncarnations)
 		}
 	}
@@ -179,7 +179,7 @@ func TestR32_WatchesOfAllClientsHaveALimit(t *testing.T) {
 		s.n.Step(s.now, s.fill(name, Message{Type: MsgWatch, Lock: fmt.Sprint(i)}))
 		s.n.TakeOutput()
 	}
-	if got := len(s.n.watchTable.watched); got != maxWatchers {
+	if got := len(s.n.member.watchTable.watched); got != maxWatchers {
 		t.Errorf("%d locks are watched, want %d", got, maxWatchers)
 	}
 	s.keepAlive("a")
@@ -195,7 +195,7 @@ func TestR32_SharesOfOneLockHaveALimitForClients(t *testing.T) {
 		s.n.Step(s.now, s.fill(fmt.Sprint("x", i/MaxShares), share(i)))
 		s.n.TakeOutput()
 	}
-	if got := s.n.requestsFor(lockL); got != 2*maxRequestsPerLock {
+	if got := s.n.member.requestsFor(lockL); got != 2*maxRequestsPerLock {
 		t.Errorf("the lock has %d requests, want %d", got, 2*maxRequestsPerLock)
 	}
 }

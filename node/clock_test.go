@@ -30,9 +30,9 @@ func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 		s.n.Cancel(s.now, call)
 		s.take()
 	}
-	last := s.n.clock
+	last := s.n.env.clock.highest
 	s.n.SetWallClock(s.now, 5) // Set the wall clock back.
-	if got := s.n.nextTimestamp(s.n.now); got <= last {
+	if got := s.n.env.clock.nextTimestamp(s.n.env.now); got <= last {
 		t.Errorf("want a timestamp above %d though the wall clock was set back, got %d", last, got)
 	}
 }
@@ -45,10 +45,10 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 		{RequestTime: -MaxTimestamp - 1},
 	} {
 		s := newMember(t, nil)
-		clock := s.n.clock
+		clock := s.n.env.clock.highest
 		s.events = nil
 		m.Type, m.Lock, m.ID.Counter = MsgRequest, lockL, 1
-		if out := s.ask("x", m); len(out) > 0 || s.n.clock != clock {
+		if out := s.ask("x", m); len(out) > 0 || s.n.env.clock.highest != clock {
 			t.Errorf("%+v: want it dropped, got %v", m, shows(out))
 		}
 		if len(s.events) != 1 || s.events[0].Type != EventDropped || s.events[0].Peer != "x" || s.events[0].Text == "" {
@@ -57,7 +57,7 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 	}
 	s := newMember(t, nil)
 	s.request("x", 1, MaxTimestamp)
-	if ahead := int64(s.n.nextTimestamp(s.n.now)) - int64(s.now); ahead != int64(year) {
+	if ahead := int64(s.n.env.clock.nextTimestamp(s.n.env.now)) - int64(s.now); ahead != int64(year) {
 		t.Errorf("want the clock to follow for a year, got %d ns", ahead)
 	}
 }
@@ -71,7 +71,7 @@ func TestR31_TheLimitAppliesOnArrival(t *testing.T) {
 	} {
 		s := newClient(t, 3, nil)
 		s.answer("a", m)
-		want := s.n.maxTimestamp(s.now) + 1
+		want := s.n.env.clock.maxTimestamp(s.now) + 1
 		if got := s.n.Timestamp(s.now.Add(16 * oneT)); got != want {
 			t.Errorf("after %d and %d: the next timestamp is %d, want %d", m.Timestamp, m.RequestTime, got, want)
 		}
@@ -116,7 +116,7 @@ func TestR31_OneMessageStopsNoClock(t *testing.T) {
 	c.forge(Message{Type: MsgRequest, Lock: lockL, ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
 	c.mustTakeTurns("after a request at 2^62")
 	for name, n := range c.nodes {
-		if ahead := Duration(int64(n.clock) - int64(c.now)); ahead > year+oneT {
+		if ahead := Duration(int64(n.env.clock.highest) - int64(c.now)); ahead > year+oneT {
 			t.Errorf("%s is %d s ahead, want at most a year", name, ahead/Second)
 		}
 	}
@@ -183,7 +183,7 @@ func TestR31_LateRepliesDoNotSetTheAgreedTime(t *testing.T) {
 	s.lock(1, CallOptions{})
 	first := s.id()
 	s.waitWith(oneT, "a", "b", "c")
-	for _, late := range []Duration{s.n.timing.staleAfter, 0} {
+	for _, late := range []Duration{s.n.env.timing.staleAfter, 0} {
 		for _, name := range []string{"a", "b"} {
 			s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-late), Wall: Timestamp(9 * oneT)})
 		}

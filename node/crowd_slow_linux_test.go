@@ -74,7 +74,7 @@ func (c *crowd) disturb() {
 	}
 	c.nodes["a"] = resumed
 	c.run(oneT)
-	if lost := c.nodes["g"].stats.Lost; lost > 0 {
+	if lost := c.nodes["g"].env.stats.Lost; lost > 0 {
 		c.tb.Fatalf("%d locks are lost", lost)
 	}
 }

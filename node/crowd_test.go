@@ -100,7 +100,7 @@ func BenchmarkKeepAliveRound(b *testing.B) {
 			c := newCrowd(b, locks)
 			for b.Loop() {
 				c.step("g", func(n *Core) {
-					n.heartbeat.keepAliveSoon()
+					n.requester.heartbeat.keepAliveSoon()
 					n.Tick(c.now)
 				})
 				// The time does not advance, so no other work becomes due.

@@ -209,7 +209,7 @@ func (c *cluster) finishWrite(name string) {
 	c.tb.Helper()
 	n := c.nodes[name]
 	if !c.full[name] && c.disks != nil {
-		c.disks[name] = n.disk.writing
+		c.disks[name] = n.env.disk.writing
 	}
 	n.Written(c.clock(name), !c.full[name])
 	c.collect(name)
@@ -375,7 +375,7 @@ func (c *cluster) checkHolders() {
 		if n == nil {
 			continue
 		}
-		for lock := range n.locals {
+		for lock := range n.requester.table.locals {
 			if !holds(n, lock, c.clock(name)) {
 				continue
 			}
@@ -401,14 +401,14 @@ func conflict(a, b string) bool {
 
 // holds reports whether the node holds the lock at that reading of its clock.
 func holds(n *Core, lock string, now Instant) bool {
-	l := n.locals[lock]
+	l := n.requester.table.locals[lock]
 	if l == nil || l.lease == nil || l.req == nil {
 		return false
 	}
-	saved := n.now
-	n.now = max(now, saved)
-	until := max(n.validity.deadlines(l.req).until, l.req.promised)
-	n.now = saved
+	saved := n.env.now
+	n.env.now = max(now, saved)
+	until := max(n.requester.validity.deadlines(l.req).until, l.req.promised)
+	n.env.now = saved
 	return until > now
 }
 

@@ -27,8 +27,8 @@ const (
 func (n *Core) Hint(now Instant, h Hint) {
 	n.runUntilIdle(now)
 	if h.Kind == HintDisconnected {
-		n.handleDisconnect(h.Peer)
-	} else if p := n.peer(h.Peer); p != nil && p.id != n.self && !n.stopped {
+		n.member.handleDisconnect(h.Peer)
+	} else if p := n.env.peer(h.Peer); p != nil && p.id != n.env.self && !n.env.stopped {
 		n.applyHint(p, h.Kind)
 	}
 	n.runUntilIdle(now)
@@ -42,26 +42,26 @@ func (n *Core) applyHint(p *peer, kind HintKind) {
 	case HintRefused:
 		p.failed = true
 		p.busyUntil = 0
-		n.endDialing(p)
+		n.env.endDialing(p)
 	case HintBusy:
 		p.failed = true
 		p.busyUntil = forever // The next dial may be far off, and its result ends this state.
-		n.endDialing(p)
+		n.env.endDialing(p)
 	case HintDialing:
-		p.dialingUntil = n.now.Add(n.timing.retry + dialRoundTrips*p.distance.trip)
-		n.reexamine = true
-		if !n.closed {
-			n.heartbeat.sendKeepAlive(p)
+		p.dialingUntil = n.env.now.Add(n.env.timing.retry + dialRoundTrips*p.distance.trip)
+		n.env.reexamine = true
+		if !n.env.closed {
+			n.requester.heartbeat.sendKeepAlive(p)
 		}
 	case HintMismatch:
-		n.setMismatch(p, true)
+		n.env.setMismatch(p, true)
 	case HintDead:
 		// Gossip can be wrong, so only the member's own reply or silence decides (R21).
-		if !n.closed {
-			n.heartbeat.sendKeepAlive(p)
+		if !n.env.closed {
+			n.requester.heartbeat.sendKeepAlive(p)
 		}
 	}
-	n.updateUp(p)
+	n.env.updateUp(p)
 }
 
 // dialRoundTrips is the number of round trips until a member that is dialed has acknowledged a
@@ -69,25 +69,25 @@ func (n *Core) applyHint(p *peer, kind HintKind) {
 const dialRoundTrips = connectRoundTrips + 2
 
 // endDialing records that the dial of a member has a result.
-func (sh *shared) endDialing(p *peer) {
-	sh.reexamine = sh.reexamine || p.dialingUntil != 0
+func (env *environment) endDialing(p *peer) {
+	env.reexamine = env.reexamine || p.dialingUntil != 0
 	p.dialingUntil = 0
 }
 
 // awaitsDials reports whether this node needs a member that it is still dialing. It does not know
 // yet whether it has a quorum.
-func (sh *shared) awaitsDials() bool {
-	dialing := sh.peersWhere(func(p *peer) bool { return sh.now < p.dialingUntil })
-	return !dialing.Empty() && !sh.hasQuorum(sh.upSet().Minus(dialing))
+func (env *environment) awaitsDials() bool {
+	dialing := env.peersWhere(func(p *peer) bool { return env.now < p.dialingUntil })
+	return !dialing.Empty() && !env.hasQuorum(env.upSet().Minus(dialing))
 }
 
 // busySet returns the members that have no room for a connection or a session of this node (R32).
-func (sh *shared) busySet() quorum.Set {
-	return sh.peersWhere(func(p *peer) bool { return sh.now < p.busyUntil })
+func (env *environment) busySet() quorum.Set {
+	return env.peersWhere(func(p *peer) bool { return env.now < p.busyUntil })
 }
 
 // crowdedOut reports whether this node lacks a quorum only because members are busy (R36).
-func (sh *shared) crowdedOut() bool {
-	up := sh.upSet()
-	return !sh.hasQuorum(up) && sh.hasQuorum(up.Union(sh.busySet()))
+func (env *environment) crowdedOut() bool {
+	up := env.upSet()
+	return !env.hasQuorum(up) && env.hasQuorum(up.Union(env.busySet()))
 }

@@ -19,21 +19,21 @@ func checkInvariants(n *Core) error {
 // checkLayouts checks that the peers are exactly the voters of the configurations in use.
 func checkLayouts(n *Core) error {
 	var voters quorum.Set
-	for _, l := range n.layouts {
-		if l.members.Len() != len(l.Voters) || l.members != n.numbersOf(l.Names()) {
+	for _, l := range n.env.layouts {
+		if l.members.Len() != len(l.Voters) || l.members != n.env.numbersOf(l.Names()) {
 			return fmt.Errorf("%v has the members %v", l.Configuration, l.members)
 		}
 		voters = voters.Union(l.members)
 	}
-	if voters.Len() != len(n.peers) || n.changing() && !n.latest().Follows(n.layouts[1].Configuration) {
-		return fmt.Errorf("the node has %d peers for the configurations %v", len(n.peers), n.layouts)
+	if voters.Len() != len(n.env.peers) || n.env.changing() && !n.env.latest().Follows(n.env.layouts[1].Configuration) {
+		return fmt.Errorf("the node has %d peers for the configurations %v", len(n.env.peers), n.env.layouts)
 	}
-	for i := range n.peers {
-		if n.peers[i].id != i {
-			return fmt.Errorf("peer %d has number %d", i, n.peers[i].id)
+	for i := range n.env.peers {
+		if n.env.peers[i].id != i {
+			return fmt.Errorf("peer %d has number %d", i, n.env.peers[i].id)
 		}
 	}
-	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.progress) != len(n.peers) }) {
+	if slices.ContainsFunc(n.requester.table.requests, func(r *request) bool { return len(r.progress) != len(n.env.peers) }) {
 		return errors.New("a request has not followed the peers")
 	}
 	return nil
@@ -41,28 +41,28 @@ func checkLayouts(n *Core) error {
 
 // checkTallies checks the counts that KeepAlives use. They may lag only while the pacer has work.
 func checkTallies(n *Core) error {
-	if n.pacer.pos != 0 || !n.isRunning() {
+	if n.requester.table.pacer.pos != 0 || !n.env.isRunning() {
 		return nil
 	}
 	standbys := 0
-	requests := make([]int, len(n.peers))
-	for _, r := range n.requests {
+	requests := make([]int, len(n.env.peers))
+	for _, r := range n.requester.table.requests {
 		if r.isQuiet() {
 			standbys++
 		}
-		for i := range n.peers {
-			if r.isAt(&n.peers[i]) {
+		for i := range n.env.peers {
+			if r.isAt(&n.env.peers[i]) {
 				requests[i]++
 			}
 		}
 	}
-	for i := range n.peers {
-		if p := &n.peers[i]; p.requests != requests[i] {
+	for i := range n.env.peers {
+		if p := &n.env.peers[i]; p.requests != requests[i] {
 			return fmt.Errorf("R8: %s should have %d requests, counted %d", p.name, requests[i], p.requests)
 		}
 	}
-	if standbys != n.standbys {
-		return fmt.Errorf("R53: %d standbys are quiet, counted %d", standbys, n.standbys)
+	if standbys != n.requester.table.standbys {
+		return fmt.Errorf("R53: %d standbys are quiet, counted %d", standbys, n.requester.table.standbys)
 	}
 	return nil
 }
@@ -70,22 +70,22 @@ func checkTallies(n *Core) error {
 // checkNames checks that the indexes list exactly the internal names in use.
 func checkNames(n *Core) error {
 	locks, locals := make(nameIndex), make(nameIndex)
-	for name := range n.locks {
+	for name := range n.member.locks {
 		locks.add(parseName(name))
 	}
-	for name := range n.locals {
+	for name := range n.requester.table.locals {
 		locals.add(parseName(name))
 	}
-	if !maps.EqualFunc(locks, n.lockNames, slices.Equal) || !maps.EqualFunc(locals, n.localNames, slices.Equal) {
-		return fmt.Errorf("the indexes list %q and %q, want %q and %q", n.lockNames, n.localNames, locks, locals)
+	if !maps.EqualFunc(locks, n.member.lockNames, slices.Equal) || !maps.EqualFunc(locals, n.requester.table.localNames, slices.Equal) {
+		return fmt.Errorf("the indexes list %q and %q, want %q and %q", n.member.lockNames, n.requester.table.localNames, locks, locals)
 	}
 	return nil
 }
 
 // checkSemaphores checks that each waiting call of a semaphore has callers, which wait or hold.
 func checkSemaphores(n *Core) error {
-	for id, s := range n.semaphores.waiting {
-		if s.current() == nil || n.callers.byID[id] != nil {
+	for id, s := range n.requester.semaphores.waiting {
+		if s.current() == nil || n.requester.callers.byID[id] != nil {
 			return fmt.Errorf("semaphore call %d requests nothing, or has a slot", id)
 		}
 		for _, c := range append(slices.Clone(s.attempts), s.turn) {
@@ -100,14 +100,14 @@ func checkSemaphores(n *Core) error {
 // isListed reports whether a caller can be found by the ID of its call.
 func isListed(n *Core, c *caller) bool {
 	if s := c.semaphore; s != nil {
-		return n.semaphores.waiting[c.id] == s && (s.turn == c || slices.Contains(s.attempts, c))
+		return n.requester.semaphores.waiting[c.id] == s && (s.turn == c || slices.Contains(s.attempts, c))
 	}
-	return n.callers.byID[c.id] == c
+	return n.requester.callers.byID[c.id] == c
 }
 
 func checkIdle(n *Core) error {
-	if len(n.inbox) > 0 || n.reexamine {
-		return fmt.Errorf("left undone: %d messages to itself, review %v", len(n.inbox), n.reexamine)
+	if len(n.env.inbox) > 0 || n.env.reexamine {
+		return fmt.Errorf("left undone: %d messages to itself, review %v", len(n.env.inbox), n.env.reexamine)
 	}
 	return nil
 }
@@ -115,15 +115,15 @@ func checkIdle(n *Core) error {
 // checkTimers checks that the heap is ordered, that each timer knows its position, and that no
 // timer is overdue.
 func checkTimers(n *Core) error {
-	for i, t := range n.timers.heap {
+	for i, t := range n.env.timers.heap {
 		switch {
 		case t.pos != i+1:
 			return fmt.Errorf("timer %d says that it is at %d", i, t.pos-1)
 		case t.owner == nil:
 			return fmt.Errorf("timer %d has no owner", i)
-		case t.at <= n.now:
-			return fmt.Errorf("timer %d of a %T was due at %d, now is %d", i, t.owner, t.at, n.now)
-		case i > 0 && n.timers.heap.Less(i, (i-1)/2):
+		case t.at <= n.env.now:
+			return fmt.Errorf("timer %d of a %T was due at %d, now is %d", i, t.owner, t.at, n.env.now)
+		case i > 0 && n.env.timers.heap.Less(i, (i-1)/2):
 			return fmt.Errorf("timer %d is before its parent", i)
 		}
 	}
@@ -132,35 +132,35 @@ func checkTimers(n *Core) error {
 
 // checkLocks checks I4 and the order of the queues (R2).
 func checkLocks(n *Core) error {
-	if limit := 2 * n.cfg.Limits.Locks; len(n.locks) > limit {
-		return fmt.Errorf("%d locks, limit %d with the reserve for holders", len(n.locks), limit)
+	if limit := 2 * n.env.cfg.Limits.Locks; len(n.member.locks) > limit {
+		return fmt.Errorf("%d locks, limit %d with the reserve for holders", len(n.member.locks), limit)
 	}
 	queued := 0
-	for name, l := range n.locks {
+	for name, l := range n.member.locks {
 		if err := checkLock(n, name, l); err != nil {
 			return fmt.Errorf("lock %q: %w", name, err)
 		}
 		queued += len(l.queue)
 	}
-	for i, q := range n.freeRequests {
-		if q.session.requests[q.name] == q || slices.Contains(n.freeRequests[:i], q) {
+	for i, q := range n.member.freeRequests {
+		if q.session.requests[q.name] == q || slices.Contains(n.member.freeRequests[:i], q) {
 			return fmt.Errorf("a request for %q is free for reuse, but it is in use or listed twice", q.name)
 		}
 	}
-	for i, l := range n.freeLocks {
-		if n.locks[l.name] == l || l.pos != 0 || slices.Contains(n.freeLocks[:i], l) {
+	for i, l := range n.member.freeLocks {
+		if n.member.locks[l.name] == l || l.pos != 0 || slices.Contains(n.member.freeLocks[:i], l) {
 			return fmt.Errorf("the state of lock %q is free for reuse, but it is in use or listed twice", l.name)
 		}
 	}
-	if queued != n.queued {
-		return fmt.Errorf("%d requests are queued, counted %d", queued, n.queued)
+	if queued != n.member.queued {
+		return fmt.Errorf("%d requests are queued, counted %d", queued, n.member.queued)
 	}
 	return nil
 }
 
 func isExclusive(l *lockState) bool { return l != nil && len(l.grants) > 0 && !l.isShared() }
 
-func hasRelated(n *Core, l *lockState) bool { return len(slices.Collect(n.related(l))) > 0 }
+func hasRelated(n *Core, l *lockState) bool { return len(slices.Collect(n.member.related(l))) > 0 }
 
 func checkLock(n *Core, name string, l *lockState) error {
 	switch {
@@ -168,9 +168,9 @@ func checkLock(n *Core, name string, l *lockState) error {
 		return fmt.Errorf("called %q", l.name)
 	case len(l.grants) == 0 && len(l.queue) == 0:
 		return errors.New("no grant and no queue")
-	case len(l.grants) == 0 && n.nextLive(l) >= 0 && !hasRelated(n, l):
+	case len(l.grants) == 0 && n.member.nextLive(l) >= 0 && !hasRelated(n, l):
 		return fmt.Errorf("no grant, though the %d requests in the queue are not all suspected", len(l.queue))
-	case len(l.grants) > 0 && l.parsed.Role == RoleSlot && isExclusive(n.locks[l.parsed.Lock]):
+	case len(l.grants) > 0 && l.parsed.Role == RoleSlot && isExclusive(n.member.locks[l.parsed.Lock]):
 		return errors.New("R1: the slot is granted beside an exclusive request")
 	case len(l.grants) > 1 && slices.ContainsFunc(l.grants, func(q *queuedRequest) bool { return !q.shared }):
 		return fmt.Errorf("R1: an exclusive request is one of %d grants", len(l.grants))
@@ -178,15 +178,15 @@ func checkLock(n *Core, name string, l *lockState) error {
 		return errors.New("I4: a granted request is in the queue")
 	// The timer of a lock without a grant stops at the first poll that finds all waiters suspected.
 	// Likewise, it stops at the first poll after a waiter has reported that it holds the lock.
-	case l.pos == 0 && n.needsPoll(l),
+	case l.pos == 0 && n.member.needsPoll(l),
 		l.pos > 0 && len(l.queue) == 0 && !slices.ContainsFunc(l.grants, func(q *queuedRequest) bool { return q.waited }):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
 	for i, q := range slices.Concat(l.grants, l.queue) {
 		switch waiter := i - len(l.grants); {
-		case waiter < 0 && (q.number == 0 || q.number > n.grantNumber):
-			return fmt.Errorf("grant number %d of %d", q.number, n.grantNumber)
-		case n.sessions[q.session.key] != q.session || q.session.goodbye:
+		case waiter < 0 && (q.number == 0 || q.number > n.member.grantNumber):
+			return fmt.Errorf("grant number %d of %d", q.number, n.member.grantNumber)
+		case n.member.sessions.byKey[q.session.key] != q.session || q.session.goodbye:
 			return fmt.Errorf("I4: request %d of %s has no live session", q.id, q.session.key.name)
 		case q.session.requests[q.name] != q || q.lock != l || grantedAs(q.name) != name:
 			return fmt.Errorf("request %d is not that of the session of %s", q.id, q.session.key.name)
@@ -200,27 +200,27 @@ func checkLock(n *Core, name string, l *lockState) error {
 // checkCounters checks the totals on which the limits of clients rest (R32).
 func checkCounters(n *Core) error {
 	requests, watches := 0, 0
-	for _, s := range n.sessions {
+	for _, s := range n.member.sessions.byKey {
 		if s.client {
 			requests += len(s.requests)
 		}
 		watches += len(s.watches)
 	}
-	if requests != n.clientRequests || watches != n.watchTable.watchers {
-		return fmt.Errorf("%d requests of clients and %d watches, counted %d and %d", requests, watches, n.clientRequests, n.watchTable.watchers)
+	if requests != n.member.sessions.clientRequests || watches != n.member.watchTable.watchers {
+		return fmt.Errorf("%d requests of clients and %d watches, counted %d and %d", requests, watches, n.member.sessions.clientRequests, n.member.watchTable.watchers)
 	}
 	return nil
 }
 
 func checkSessions(n *Core) error {
-	if n.clients > n.cfg.Limits.Clients || len(n.sessions) > n.cfg.Limits.Clients+maxIncarnations*len(n.cfg.Members) {
-		return fmt.Errorf("%d sessions, %d of clients, limit %d", len(n.sessions), n.clients, n.cfg.Limits.Clients)
+	if n.member.sessions.clients > n.env.cfg.Limits.Clients || len(n.member.sessions.byKey) > n.env.cfg.Limits.Clients+maxIncarnations*len(n.env.cfg.Members) {
+		return fmt.Errorf("%d sessions, %d of clients, limit %d", len(n.member.sessions.byKey), n.member.sessions.clients, n.env.cfg.Limits.Clients)
 	}
 	if err := checkCounters(n); err != nil {
 		return err
 	}
 	wishes, names, numbers := 0, map[string]int{}, map[uint64]bool{}
-	for key, s := range n.sessions {
+	for key, s := range n.member.sessions.byKey {
 		names[key.name]++
 		if s.wantsMajority {
 			wishes++
@@ -228,27 +228,27 @@ func checkSessions(n *Core) error {
 		switch {
 		case s.key != key:
 			return fmt.Errorf("session of %v is kept as %v", s.key, key)
-		case s.number == 0 || s.number > n.sessionNumber || numbers[s.number]:
-			return fmt.Errorf("session number %d of %d, given before: %v", s.number, n.sessionNumber, numbers[s.number])
+		case s.number == 0 || s.number > n.member.sessions.sessionNumber || numbers[s.number]:
+			return fmt.Errorf("session number %d of %d, given before: %v", s.number, n.member.sessions.sessionNumber, numbers[s.number])
 		case s.pos == 0:
 			return fmt.Errorf("the session of %s never ends", key.name)
-		case !slices.Contains(n.byName[key.name], s):
+		case !slices.Contains(n.member.sessions.byName[key.name], s):
 			return fmt.Errorf("a session of %s is not found by its name", key.name)
 		case len(s.ended[0]) > maxEnded || len(s.ended[1]) > maxEnded:
 			return fmt.Errorf("%d and %d ended ids of %s", len(s.ended[0]), len(s.ended[1]), key.name)
 		}
 		numbers[s.number] = true
 		for lock, q := range s.requests {
-			l := n.locks[grantedAs(lock)]
+			l := n.member.locks[grantedAs(lock)]
 			if l == nil || !slices.Contains(l.grants, q) && !slices.Contains(l.queue, q) {
 				return fmt.Errorf("request %d of %s is not at lock %q", q.id, key.name, lock)
 			}
 		}
 	}
-	if wishes != n.majorityRequests {
-		return fmt.Errorf("%d sessions wish for majority mode, counted %d", wishes, n.majorityRequests)
+	if wishes != n.member.majorityRequests {
+		return fmt.Errorf("%d sessions wish for majority mode, counted %d", wishes, n.member.majorityRequests)
 	}
-	for name, same := range n.byName {
+	for name, same := range n.member.sessions.byName {
 		if len(same) != names[name] || len(same) == 0 {
 			return fmt.Errorf("%d sessions of %s, by name %d", names[name], name, len(same))
 		}
@@ -257,18 +257,18 @@ func checkSessions(n *Core) error {
 }
 
 func checkFloors(n *Core) error {
-	f := &n.highWater
-	if 2*len(f.recent) >= n.cfg.Limits.HighWaterMarks {
-		return fmt.Errorf("%d recent marks in a table of %d", len(f.recent), n.cfg.Limits.HighWaterMarks)
+	f := &n.member.highWater
+	if 2*len(f.recent) >= n.env.cfg.Limits.HighWaterMarks {
+		return fmt.Errorf("%d recent marks in a table of %d", len(f.recent), n.env.cfg.Limits.HighWaterMarks)
 	}
 	for lock, mark := range f.recent {
-		if mark.token > f.highest || mark != n.latestToken(lock) {
-			return fmt.Errorf("recent mark %v of %q, latest %v, highest %d", mark, lock, n.latestToken(lock), f.highest)
+		if mark.token > f.highest || mark != n.member.latestToken(lock) {
+			return fmt.Errorf("recent mark %v of %q, latest %v, highest %d", mark, lock, n.member.latestToken(lock), f.highest)
 		}
 	}
 	for lock, mark := range f.older {
-		if mark.token > min(f.olderMark, n.markOf(lock)) {
-			return fmt.Errorf("older mark %d of %q is above %d or %d", mark.token, lock, f.olderMark, n.markOf(lock))
+		if mark.token > min(f.olderMark, n.member.markOf(lock)) {
+			return fmt.Errorf("older mark %d of %q is above %d or %d", mark.token, lock, f.olderMark, n.member.markOf(lock))
 		}
 	}
 	if f.base > f.highest {
@@ -278,14 +278,14 @@ func checkFloors(n *Core) error {
 }
 
 func checkRequests(n *Core) error {
-	if len(n.requests) != len(n.locals) || len(n.callers.byID) > n.cfg.Limits.Calls {
-		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requests), len(n.locals), len(n.callers.byID))
+	if len(n.requester.table.requests) != len(n.requester.table.locals) || len(n.requester.callers.byID) > n.env.cfg.Limits.Calls {
+		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requester.table.requests), len(n.requester.table.locals), len(n.requester.callers.byID))
 	}
 	calls, states := 0, map[requestState]int{}
-	for i, r := range n.requests {
+	for i, r := range n.requester.table.requests {
 		states[r.state]++
 		l := r.local
-		if r.index != i || l == nil || l.req != r || n.locals[l.name] != l {
+		if r.index != i || l == nil || l.req != r || n.requester.table.locals[l.name] != l {
 			return fmt.Errorf("request %d says that it is %d, local %v", i, r.index, l)
 		}
 		for _, c := range append(slices.Clone(l.queue), l.lease) {
@@ -297,13 +297,13 @@ func checkRequests(n *Core) error {
 			return fmt.Errorf("request for %q: %w", l.name, err)
 		}
 	}
-	if states[requestHolding] != n.holding || states[requestCached] != n.cached || n.cached > maxCached || len(n.cache.streaks) > maxStreaks {
-		return fmt.Errorf("requests by state: %v; counted %d that hold, %d kept, %d streaks", states, n.holding, n.cached, len(n.cache.streaks))
+	if states[requestHolding] != n.requester.table.holding || states[requestCached] != n.requester.table.cached || n.requester.table.cached > maxCached || len(n.requester.cache.streaks) > maxStreaks {
+		return fmt.Errorf("requests by state: %v; counted %d that hold, %d kept, %d streaks", states, n.requester.table.holding, n.requester.table.cached, len(n.requester.cache.streaks))
 	}
-	if calls != len(n.callers.byID) {
-		return fmt.Errorf("%d callers, %d calls", calls, len(n.callers.byID))
+	if calls != len(n.requester.callers.byID) {
+		return fmt.Errorf("%d callers, %d calls", calls, len(n.requester.callers.byID))
 	}
-	for _, r := range n.free {
+	for _, r := range n.requester.table.free {
 		if r.local != nil || r.timer.pos != 0 {
 			return errors.New("a request that is free for use is in use")
 		}
@@ -316,19 +316,19 @@ func checkRequest(n *Core, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
-	case r.expired && r.postponed && n.pacer.pos != 0: // R56
+	case r.expired && r.postponed && n.requester.table.pacer.pos != 0: // R56
 		return nil
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
 	case r.state == requestCached && (r.contended() || r.announced):
 		return errors.New("R51: kept from others")
-	case l.lease != nil && !holds(n, l.name, n.now):
+	case l.lease != nil && !holds(n, l.name, n.env.now):
 		return errors.New("I2: a lease is kept after its deadline")
 	case l.lease != nil && (r.deadline.pos == 0 || r.promised < r.deadline.at), l.lease == nil && r.deadline.pos != 0:
 		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, r.deadline.at)
 	case l.lease != nil && !isListed(n, l.lease):
 		return errors.New("the lease is of no call")
-	case r.timer.pos == 0 && (n.pacer.pos == 0 || !slices.Contains(n.pacer.backlog, r)): // R56
+	case r.timer.pos == 0 && (n.requester.table.pacer.pos == 0 || !slices.Contains(n.requester.table.pacer.backlog, r)): // R56
 		return errors.New("nothing wakes it")
 	case r.state == requestWithdrawn && !r.contacted.Empty():
 		return errors.New("withdrawn, not released")
@@ -352,20 +352,20 @@ func checkRequest(n *Core, r *request) error {
 // This test corrupts a node once for each part of the checker, to prove that the checker can fail.
 func TestInvariantsAreChecked(t *testing.T) {
 	breaks := map[string]func(n *Core){
-		"timer":    func(n *Core) { n.timers.heap[0].pos = 9 },
-		"grant":    func(n *Core) { l := n.locks[lockL]; l.queue = append(l.queue, l.grants[0]) },
-		"order":    func(n *Core) { l := n.locks[lockL]; slices.Reverse(l.queue) },
-		"session":  func(n *Core) { delete(n.sessions, n.locks[lockL].grants[0].session.key) },
-		"entries":  func(n *Core) { delete(n.locks[lockL].grants[0].session.requests, lockL) },
-		"wishes":   func(n *Core) { n.majorityRequests++ },
-		"marks":    func(n *Core) { n.highWater.base = n.highWater.highest + 1 },
-		"position": func(n *Core) { n.requests[0].index = 3 },
-		"lease":    func(n *Core) { n.requests[0].state = requestHolding },
-		"calls":    func(n *Core) { n.callers.byID[99] = &caller{} },
-		"peers":    func(n *Core) { n.peers[0].id = 7 },
-		"names":    func(n *Core) { n.localNames.add(LockName{lockL, RoleSlot, 2}) },
-		"slots":    func(n *Core) { n.semaphores.waiting[99] = new(semaphoreCall) },
-		"inbox":    func(n *Core) { n.inbox = append(n.inbox, Message{}) },
+		"timer":    func(n *Core) { n.env.timers.heap[0].pos = 9 },
+		"grant":    func(n *Core) { l := n.member.locks[lockL]; l.queue = append(l.queue, l.grants[0]) },
+		"order":    func(n *Core) { l := n.member.locks[lockL]; slices.Reverse(l.queue) },
+		"session":  func(n *Core) { delete(n.member.sessions.byKey, n.member.locks[lockL].grants[0].session.key) },
+		"entries":  func(n *Core) { delete(n.member.locks[lockL].grants[0].session.requests, lockL) },
+		"wishes":   func(n *Core) { n.member.majorityRequests++ },
+		"marks":    func(n *Core) { n.member.highWater.base = n.member.highWater.highest + 1 },
+		"position": func(n *Core) { n.requester.table.requests[0].index = 3 },
+		"lease":    func(n *Core) { n.requester.table.requests[0].state = requestHolding },
+		"calls":    func(n *Core) { n.requester.callers.byID[99] = &caller{} },
+		"peers":    func(n *Core) { n.env.peers[0].id = 7 },
+		"names":    func(n *Core) { n.requester.table.localNames.add(LockName{lockL, RoleSlot, 2}) },
+		"slots":    func(n *Core) { n.requester.semaphores.waiting[99] = new(semaphoreCall) },
+		"inbox":    func(n *Core) { n.env.inbox = append(n.env.inbox, Message{}) },
 	}
 	for name, damage := range breaks {
 		s := newMember(t, nil)

@@ -31,9 +31,9 @@ func (c *cluster) end(name string, call CallID) {
 // leftovers counts the requests that have ended at their node, but which a member still has.
 func (c *cluster) leftovers() (count int) {
 	for _, member := range c.nodes {
-		for key, s := range member.sessions {
+		for key, s := range member.member.sessions.byKey {
 			for _, q := range s.requests {
-				if c.nodes[key.name].current(&Message{Lock: q.name, ID: q.requestID()}) == nil {
+				if c.nodes[key.name].requester.table.current(&Message{Lock: q.name, ID: q.requestID()}) == nil {
 					count++
 				}
 			}

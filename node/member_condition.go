@@ -32,7 +32,7 @@ type Connections struct {
 }
 
 // SetConnections sets what this member reports about its connections.
-func (n *Core) SetConnections(c Connections) { n.connections = c }
+func (n *Core) SetConnections(c Connections) { n.member.connections = c }
 
 // reportedCondition is the latest Condition that has arrived from a member.
 type reportedCondition struct {
@@ -43,35 +43,35 @@ type reportedCondition struct {
 }
 
 // noteCondition records the Condition in a message from a member.
-func (sh *shared) noteCondition(p *peer, m *Message) {
+func (env *environment) noteCondition(p *peer, m *Message) {
 	p.reported = reportedCondition{
-		m.Condition, sh.now.Add(sh.timing.ttl), sh.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version,
+		m.Condition, env.now.Add(env.timing.ttl), env.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version,
 	}
 }
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must
 // have at most [MaxDiskError] bytes.
-func (n *Core) SetDiskError(text string) { n.disk.errorText = text }
+func (n *Core) SetDiskError(text string) { n.env.disk.errorText = text }
 
 // SetDiskWarning sets the DiskWarning of this node's [Condition], under the rules of SetDiskError.
-func (n *Core) SetDiskWarning(text string) { n.disk.warningText = text }
+func (n *Core) SetDiskWarning(text string) { n.env.disk.warningText = text }
 
 // condition returns the current problems of this node.
 func (mb *member) condition() Condition {
-	values := mb.valueMachine.Len()
-	limits := &mb.cfg.Limits
+	values := mb.env.valueMachine.Len()
+	limits := &mb.env.cfg.Limits
 	return Condition{
-		DiskError:      mb.disk.errorText,
-		DiskWarning:    mb.disk.warningText,
-		StartupOverdue: mb.starting && mb.now >= mb.startup.at,
+		DiskError:      mb.env.disk.errorText,
+		DiskWarning:    mb.env.disk.warningText,
+		StartupOverdue: mb.starting && mb.env.now >= mb.startup.at,
 		LocksFull:      !mb.hasRoom(nil, false),
-		ClientsFull:    !mb.hasRoomForClient(),
-		ValuesFull:     mb.valueMachine.Full(value.SpaceUser),
-		JobsFull:       mb.valueMachine.Full(value.SpaceJob),
+		ClientsFull:    !mb.sessions.hasRoomForClient(),
+		ValuesFull:     mb.env.valueMachine.Full(value.SpaceUser),
+		JobsFull:       mb.env.valueMachine.Full(value.SpaceJob),
 		ValuesLow:      values >= limits.Values-limits.Values/4,
 
 		StartupWait:        mb.startupWaitLeft(),
 		RefusesConnections: mb.connections.Refusing,
-		Overloaded:         mb.overload.own || mb.now < mb.overload.clientsUntil,
+		Overloaded:         mb.env.overload.own || mb.env.now < mb.env.overload.clientsUntil,
 	}
 }

@@ -84,18 +84,18 @@ type disk struct {
 
 // noteContact keeps PersistentState.Contact at a voter that answers this learner.
 func (n *Core) noteContact(m *Message) {
-	d := &n.disk
-	if n.membership.IsVoter() || !n.latest().Committed() || !n.latest().Has(m.sender()) {
+	d := &n.env.disk
+	if n.env.membership.IsVoter() || !n.env.latest().Committed() || !n.env.latest().Has(m.sender()) {
 		return
 	}
-	if m.From == d.contact || n.now >= d.contactUntil {
+	if m.From == d.contact || n.env.now >= d.contactUntil {
 		d.contact = m.From
-		d.contactUntil = n.now.Add(n.timing.ttl)
+		d.contactUntil = n.env.now.Add(n.env.timing.ttl)
 	}
 }
 
 // PersistentState returns the state that is known to be written. It is zero without a directory.
-func (n *Core) PersistentState() PersistentState { return n.disk.written }
+func (n *Core) PersistentState() PersistentState { return n.env.disk.written }
 
 // Written reports the result of the write that [Output].Write requested. The argument ok must be
 // true only if the state will survive a power failure. After a failure, the directory may contain
@@ -103,7 +103,7 @@ func (n *Core) PersistentState() PersistentState { return n.disk.written }
 func (n *Core) Written(now Instant, ok bool) {
 	n.runUntilIdle(now)
 	defer n.runUntilIdle(now)
-	d := &n.disk
+	d := &n.env.disk
 	state := d.writing
 	if state == nil {
 		return
@@ -111,39 +111,39 @@ func (n *Core) Written(now Instant, ok bool) {
 	d.writing = nil
 	d.failing = !ok
 	if !ok {
-		d.retryAt = n.now.Add(n.timing.retry)
+		d.retryAt = n.env.now.Add(n.env.timing.retry)
 		return
 	}
 	if d.anonymousUntil == forever {
-		d.anonymousUntil = n.now
+		d.anonymousUntil = n.env.now
 	}
 	d.written = *state
-	if !n.cfg.Standalone {
-		n.membership.Written(d.writingMembership)
+	if !n.env.cfg.Standalone {
+		n.env.membership.Written(d.writingMembership)
 		n.followMembership()
 	}
-	if n.starting && n.now >= n.startup.at { // Only this write delayed the first grant.
-		n.timers.set(&n.startup, n.now)
+	if n.member.starting && n.env.now >= n.member.startup.at { // Only this write delayed the first grant.
+		n.env.timers.set(&n.member.startup, n.env.now)
 	}
 }
 
 // nextWrite returns the state to write, or nil if no write is due.
 func (mb *member) nextWrite() *PersistentState {
-	d := &mb.disk
-	if !d.present || d.writing != nil || mb.now < d.retryAt || mb.stopped {
+	d := &mb.env.disk
+	if !d.present || d.writing != nil || mb.env.now < d.retryAt || mb.env.stopped {
 		return nil
 	}
-	state := mb.membership.State()
-	startupWait := mb.timing.startupWait
+	state := mb.env.membership.State()
+	startupWait := mb.env.timing.startupWait
 	if mb.starting { // R45: replies of the previous process may still be valid.
 		startupWait = max(startupWait, d.written.StartupWait)
 	}
 	if c := state.Configuration; c.Committed() {
 		mb.highWater.reserve(c.HighWater)
 	}
-	copied := mb.valueMachine.Copied()
+	copied := mb.env.valueMachine.Copied()
 	contact := cmp.Or(d.contact, d.written.Contact)
-	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling && copied == d.written.Copied &&
+	if mb.env.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling && copied == d.written.Copied &&
 		contact == d.written.Contact && startupWait == d.written.StartupWait && !d.failing {
 		return nil
 	}
@@ -155,7 +155,7 @@ func (mb *member) nextWrite() *PersistentState {
 		Contact:     contact,
 	}
 	d.writingMembership = state
-	if mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
+	if mb.env.cfg.Standalone { // Preserve what the directory knew of a cluster.
 		d.writing.Membership = d.written.Membership
 	}
 	return d.writing
@@ -163,6 +163,6 @@ func (mb *member) nextWrite() *PersistentState {
 
 // startupWaitIsWritten reports whether the next process would wait long enough for the replies of
 // this one to expire (R45).
-func (sh *shared) startupWaitIsWritten() bool {
-	return !sh.disk.present || sh.disk.written.StartupWait >= sh.timing.startupWait
+func (env *environment) startupWaitIsWritten() bool {
+	return !env.disk.present || env.disk.written.StartupWait >= env.timing.startupWait
 }

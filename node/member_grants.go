@@ -49,7 +49,7 @@ func (mb *member) lockState(name string) *lockState {
 
 // forgetLock removes the state of a lock that has neither a grant nor a queue.
 func (mb *member) forgetLock(l *lockState) {
-	mb.timers.stop(l)
+	mb.env.timers.stop(l)
 	delete(mb.locks, l.name)
 	mb.lockNames.remove(l.parsed)
 	mb.freeLocks.put(l)
@@ -58,7 +58,7 @@ func (mb *member) forgetLock(l *lockState) {
 // handleRequest grants, queues or refuses a request.
 func (mb *member) handleRequest(s *session, m *Message) {
 	switch {
-	case mb.closed:
+	case mb.env.closed:
 		mb.notReady(s, m, ReasonShuttingDown)
 		return
 	case mb.starting && !mb.acceptsInStartupWait(s, m): // R13
@@ -69,7 +69,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	q := s.requests[m.Lock]
 	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
 	// released (R3).
-	if mb.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter) {
+	if mb.sessions.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter) {
 		return
 	}
 	// R32: one node must not fill the lock table.
@@ -99,13 +99,13 @@ func (mb *member) handleRequest(s *session, m *Message) {
 // a queue, and it may use a reserve that is as large as the table.
 func (mb *member) hasRoom(l *lockState, holding bool) bool {
 	if l == nil {
-		limit := mb.cfg.Limits.Locks
+		limit := mb.env.cfg.Limits.Locks
 		if holding {
 			limit *= 2
 		}
 		return len(mb.locks) < limit
 	}
-	return len(l.queue) < mb.cfg.Limits.Queue || holding || !mb.isContended(l)
+	return len(l.queue) < mb.env.cfg.Limits.Queue || holding || !mb.isContended(l)
 }
 
 // isContended reports whether a request waits for another request. A lock without a grant is not
@@ -138,9 +138,9 @@ func (mb *member) grantOrQueue(l *lockState, s *session, m *Message) {
 		early:    m.Token,
 		ttl:      m.RequestTTL,
 		info:     m.callerInfo(),
-		queuedAt: mb.now,
+		queuedAt: mb.env.now,
 	}
-	mb.addRequest(q)
+	mb.sessions.addRequest(q)
 	first := !mb.isContended(l)
 	mb.enqueue(l, q) // R2
 	mb.grantNext(l)
@@ -155,9 +155,9 @@ func (mb *member) grantOrQueue(l *lockState, s *session, m *Message) {
 		return
 	}
 	mb.validateSoon(q, first)
-	if mb.verbose {
+	if mb.env.verbose {
 		owner := mb.ownerFor(q)
-		mb.emit(Event{
+		mb.env.emit(Event{
 			Type:    EventQueued,
 			Peer:    s.key.name,
 			Lock:    q.name,
@@ -203,7 +203,7 @@ func (mb *member) noteHolder(q *queuedRequest, m *Message) {
 	if m.Announcement.Long || !q.announcement.Long { // A long lease is the last one of its request.
 		q.holds = true
 		q.info = m.callerInfo()
-		q.since = max(0, mb.now.Add(-m.Since))
+		q.since = max(0, mb.env.now.Add(-m.Since))
 		mb.watchTable.changed(q.lock)
 	}
 	mb.holderLog.announced(q, m.Announcement)
@@ -233,9 +233,9 @@ func (mb *member) grantFromQueue(l *lockState) {
 	}
 	switch {
 	case !mb.needsPoll(l):
-		mb.timers.stop(l)
+		mb.env.timers.stop(l)
 	case granted, l.pos == 0:
-		mb.timers.set(l, mb.now.Add(mb.timing.retry))
+		mb.env.timers.set(l, mb.env.now.Add(mb.env.timing.retry))
 	}
 }
 
@@ -265,12 +265,12 @@ func (mb *member) nextGrant(l *lockState) int {
 // grant grants a request under a new grant number (R1).
 func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.grantNumber++
-	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
+	q.grantState = grantState{number: mb.grantNumber, since: mb.env.now, holds: q.holding}
 	l.grants = append(l.grants, q)
 	mb.setSilenceTimer(q)
 	mb.sendGrant(q, mb.acceptEarly(q))
-	if mb.verbose {
-		mb.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
+	if mb.env.verbose {
+		mb.env.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
 	}
 	mb.watchTable.changed(l)
 }
@@ -344,7 +344,7 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 		OwnerHolds:        owner.holds,
 		OwnerShares:       owner.shared,
 		OwnerDisconnected: owner.session.disconnected,
-		Since:             mb.now.Sub(since),
+		Since:             mb.env.now.Sub(since),
 	}))
 }
 
@@ -355,11 +355,11 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 		return
 	}
 	for _, g := range mb.grantsAhead(q) {
-		recentlyInquired := g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry)
+		recentlyInquired := g.inquired != 0 && mb.env.now < g.inquired.Add(mb.env.timing.retry)
 		if recentlyInquired || !q.before(g) {
 			continue
 		}
-		g.inquired = mb.now
+		g.inquired = mb.env.now
 		mb.reply(g.session, q.info.describe(&Message{
 			Type:        MsgInquire,
 			Lock:        g.name,
@@ -367,7 +367,7 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 			Number:      g.number,
 			Contender:   q.session.key.name,
 			RequestTime: q.time,
-			Since:       mb.now.Sub(q.queuedAt),
+			Since:       mb.env.now.Sub(q.queuedAt),
 		}))
 	}
 }
@@ -379,9 +379,9 @@ func (mb *member) validateSoon(q *queuedRequest, first bool) {
 	grants := mb.grantsAhead(q)
 	if first {
 		mb.validateEachOwner(q.lock)
-		mb.validateOldest(grants, maxValidates, mb.timing.retry)
+		mb.validateOldest(grants, maxValidates, mb.env.timing.retry)
 	} else if len(grants) == 1 { // If there are several grants, the next poll validates them.
-		mb.validateOldest(grants, 1, mb.timing.retry)
+		mb.validateOldest(grants, 1, mb.env.timing.retry)
 	}
 }
 
@@ -412,7 +412,7 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 	grants = slices.DeleteFunc(slices.Clone(grants), (*queuedRequest).hasLongLease)
 	for range min(most, len(grants)) {
 		g := slices.MinFunc(grants, func(a, b *queuedRequest) int { return cmp.Compare(a.validated, b.validated) })
-		if g.validated != 0 && mb.now < g.validated.Add(within) {
+		if g.validated != 0 && mb.env.now < g.validated.Add(within) {
 			return
 		}
 		mb.validate(g)
@@ -421,7 +421,7 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
-	g.validated = mb.now
+	g.validated = mb.env.now
 	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
 	mb.reply(g.session, &Message{
 		Type:    MsgValidate,
@@ -444,13 +444,13 @@ func (mb *member) pollOwners(l *lockState) {
 	if next := mb.nextLive(l); next >= 0 {
 		q := l.queue[next]
 		// The polls of all slots find the same exclusive grant, which needs only one Validate.
-		mb.validateOldest(mb.conflictingGrants(q), maxValidates, mb.timing.retry)
+		mb.validateOldest(mb.conflictingGrants(q), maxValidates, mb.env.timing.retry)
 		mb.inquire(l, q)
 		if owner := mb.ownerFor(q); owner != nil && owner.session.disconnected { // R21
 			mb.sendQueued(l, q)
 		}
 	}
-	mb.timers.set(l, mb.now.Add(mb.timing.retry))
+	mb.env.timers.set(l, mb.env.now.Add(mb.env.timing.retry))
 }
 
 // handleYield takes a grant back and queues its request again. The Yield must carry the number of
@@ -498,7 +498,7 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 		s.rememberEnded(mb, m.Lock, q.id)
 		mb.endQueued(q, EndStale)
 		if l := q.lock; l.isShared() && len(l.queue) > 0 { // Many Releases may have been lost together.
-			mb.validateOldest(l.grants, 1, mb.timing.retry)
+			mb.validateOldest(l.grants, 1, mb.env.timing.retry)
 		}
 	case StateHolding:
 		if q.isGranted() && q.number == m.Number {
@@ -521,8 +521,8 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 // emitEnded emits EventEnded for a request or a grant that is about to end. It reports a timeout
 // even if tracing is off, because no message reveals it.
 func (mb *member) emitEnded(q *queuedRequest, end EndReason) {
-	if mb.verbose || end == EndTimedOut {
-		mb.emit(Event{
+	if mb.env.verbose || end == EndTimedOut {
+		mb.env.emit(Event{
 			Type:       EventEnded,
 			Peer:       q.session.key.name,
 			Lock:       q.name,

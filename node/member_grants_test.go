@@ -55,10 +55,10 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.timing.suspicion)
+	s.wait(s.n.env.timing.suspicion)
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
-	s.wait(s.n.timing.suspicion)
+	s.wait(s.n.env.timing.suspicion)
 	if out := s.release("z", 1); len(out) > 0 {
 		t.Errorf("y is silent: want no grant, got %v", shows(out))
 	}
@@ -201,7 +201,7 @@ func TestR5_LaterIDEndsTheEarlierOne(t *testing.T) {
 	s.one(out, "x", MsgGrant)
 	s.request("y", 3, 25) // A queued request is superseded too.
 	s.one(s.release("x", 2), "y", MsgGrant)
-	if q := len(s.n.locks[lockL].queue); q != 0 {
+	if q := len(s.n.member.locks[lockL].queue); q != 0 {
 		t.Errorf("want nobody left in the queue, got %d", q)
 	}
 }
@@ -221,13 +221,13 @@ func TestR6_InquireWhileALowerTimestampWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 20), "x", MsgGrant)
 	s.none(s.request("z", 1, 30), "x", MsgInquire)
-	s.none(s.wait(s.n.timing.retry), "x", MsgInquire)
+	s.none(s.wait(s.n.env.timing.retry), "x", MsgInquire)
 	if m := s.one(s.request("y", 1, 10), "x", MsgInquire); m.Number != granted.Number {
 		t.Errorf("want an Inquire for grant %d, got %d", granted.Number, m.Number)
 	}
-	s.one(s.wait(s.n.timing.retry), "x", MsgInquire)
+	s.one(s.wait(s.n.env.timing.retry), "x", MsgInquire)
 	s.release("y", 1)
-	s.none(s.wait(2*s.n.timing.retry), "x", MsgInquire)
+	s.none(s.wait(2*s.n.env.timing.retry), "x", MsgInquire)
 }
 
 // A Yield with the current grant number queues the request again and passes the grant on. A Yield
@@ -266,7 +266,7 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 	s.one(out, "z", MsgGrant)
 	s.none(out, "y", MsgGrant)
 	foreign := RequestID{Incarnation: Incarnation{Start: 1, Random: 1}, Counter: 1}
-	if out := s.ask("z", Message{Type: MsgRelease, Lock: lockL, ID: foreign}); len(out) > 0 || s.n.locks[lockL] == nil {
+	if out := s.ask("z", Message{Type: MsgRelease, Lock: lockL, ID: foreign}); len(out) > 0 || s.n.member.locks[lockL] == nil {
 		t.Errorf("Release of an id of another incarnation: want no effect, got %v", shows(out))
 	}
 }
@@ -276,14 +276,14 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 func TestR9_ValidateWhileSomebodyWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
-	s.none(s.wait(2*s.n.timing.retry), "x", MsgValidate)
+	s.none(s.wait(2*s.n.env.timing.retry), "x", MsgValidate)
 	if m := s.one(s.request("y", 1, 20), "x", MsgValidate); m.Number != granted.Number {
 		t.Errorf("want Validate of grant %d, got %d", granted.Number, m.Number)
 	}
-	s.none(s.wait(s.n.timing.retry-1), "x", MsgValidate)
+	s.none(s.wait(s.n.env.timing.retry-1), "x", MsgValidate)
 	s.one(s.wait(1), "x", MsgValidate)
 	s.release("y", 1)
-	s.none(s.wait(2*s.n.timing.retry), "x", MsgValidate)
+	s.none(s.wait(2*s.n.env.timing.retry), "x", MsgValidate)
 }
 
 // A grant that passes to the head of a queue is also validated after T/4.
@@ -292,9 +292,9 @@ func TestR9_ValidateAfterAHandoff(t *testing.T) {
 	s.request("x", 1, 10)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.timing.retry / 2)
+	s.wait(s.n.env.timing.retry / 2)
 	s.release("x", 1)
-	s.none(s.wait(s.n.timing.retry-1), "y", MsgValidate)
+	s.none(s.wait(s.n.env.timing.retry-1), "y", MsgValidate)
 	s.one(s.wait(1), "y", MsgValidate)
 }
 
@@ -304,7 +304,7 @@ func TestR9_OnlyTheReplyEndedFreesTheGrant(t *testing.T) {
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
 	s.request("y", 1, 20)
 	for range 8 { // For 2T both nodes stay alive, but the Validates get no reply.
-		s.none(s.wait(s.n.timing.retry), "y", MsgGrant)
+		s.none(s.wait(s.n.env.timing.retry), "y", MsgGrant)
 		s.keepAlive("x", "y")
 	}
 	reply := Message{Type: MsgValidateReply, Lock: lockL, ID: RequestID{Counter: 1}, RequestTime: 10, Number: granted.Number, State: StateWaiting}

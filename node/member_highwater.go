@@ -17,7 +17,7 @@ import (
 // all its tokens (R41). Without a state directory the ceiling stays zero, so the member accepts no
 // token (R28).
 type highWater struct {
-	*shared
+	env     *environment
 	base    uint64 // No token up to this value is accepted for any lock.
 	highest uint64 // The highest token accepted or learned, over all locks.
 	ceiling uint64 // The ceiling that is written, or that is about to be written.
@@ -45,7 +45,7 @@ func (hw *highWater) lookup(lock string) acceptedToken {
 // evict drops the older half of a full table (R32). It runs between steps, so that the promises for
 // a page of a purge do not evict each other.
 func (hw *highWater) evict() {
-	if 2*len(hw.recent) < hw.cfg.Limits.HighWaterMarks {
+	if 2*len(hw.recent) < hw.env.cfg.Limits.HighWaterMarks {
 		return
 	}
 	hw.evicted = hw.olderMark
@@ -86,17 +86,17 @@ func (hw *highWater) raise(mark uint64) {
 
 // start sets the marks of a member that has no checkpoint.
 func (hw *highWater) start() {
-	if hw.cfg.Standalone {
+	if hw.env.cfg.Standalone {
 		hw.raise(hw.wallMark())
 	}
-	hw.raise(hw.disk.written.Ceiling) // R41
-	hw.raise(hw.latest().HighWater)   // R42
+	hw.raise(hw.env.disk.written.Ceiling) // R41
+	hw.raise(hw.env.latest().HighWater)   // R42
 	hw.reserve(hw.highest)
 }
 
 // reserve keeps the ceiling well above a token, so that no later token waits for a write (R41).
 func (hw *highWater) reserve(token uint64) {
-	if step := hw.cfg.Limits.TokenReserve; hw.disk.present && token+uint64(step+1)/2 > hw.ceiling {
+	if step := hw.env.cfg.Limits.TokenReserve; hw.env.disk.present && token+uint64(step+1)/2 > hw.ceiling {
 		hw.ceiling = min(token+uint64(step), MaxToken)
 	}
 }
@@ -107,18 +107,18 @@ const maxCeilingJump = 1 << 32
 
 // reserveProposed is like reserve, for a token that any node may have proposed.
 func (hw *highWater) reserveProposed(token uint64) {
-	hw.reserve(min(token, hw.disk.written.Ceiling+maxCeilingJump))
+	hw.reserve(min(token, hw.env.disk.written.Ceiling+maxCeilingJump))
 }
 
 // reserveReported is like reserve, for the mark of a voter. Such a mark may be far ahead if the
 // voter has run standalone before, so it may double the ceiling.
 func (hw *highWater) reserveReported(mark uint64) {
-	hw.reserve(min(mark, 2*hw.disk.written.Ceiling+maxCeilingJump))
+	hw.reserve(min(mark, 2*hw.env.disk.written.Ceiling+maxCeilingJump))
 }
 
 // mayAccept reports whether the member would remember a token through a crash (R28, R41).
 func (hw *highWater) mayAccept(token uint64) bool {
-	return token <= hw.disk.written.Ceiling
+	return token <= hw.env.disk.written.Ceiling
 }
 
 // acceptsTokens reports whether the member could accept a token above all that it knows.
@@ -126,7 +126,7 @@ func (hw *highWater) acceptsTokens() bool { return hw.mayAccept(hw.highest + 1) 
 
 // wallMark returns the wall clock in microseconds, above which the tokens of a new cluster and of a
 // standalone node begin.
-func (hw *highWater) wallMark() uint64 { return uint64(hw.wallTime(hw.now) / 1000) }
+func (hw *highWater) wallMark() uint64 { return uint64(hw.env.clock.wallTime(hw.env.now) / 1000) }
 
 // handleCommit replies to a token proposal (R27). If the member cannot accept the token
 // yet, its refusal leaves HighWater at zero.
@@ -190,5 +190,5 @@ func (mb *member) promiseEarly(q *queuedRequest, accepted uint64) *value.Message
 	if accepted == 0 || !hasValues || len(q.session.requests) > value.MaxStarted {
 		return nil
 	}
-	return mb.valueMachine.PromiseEarly(q.name, accepted)
+	return mb.env.valueMachine.PromiseEarly(q.name, accepted)
 }

@@ -258,9 +258,9 @@ func TestR70_RoutineLeasesAreLimitedAndHideNoExpiry(t *testing.T) {
 // announcement.
 func TestR70_DelayedYieldDoesNotEndALease(t *testing.T) {
 	c, call := longLeaseCluster(t, 3, CallOptions{})
-	q := c.nodes["c"].locks[lockL].grants[0]
+	q := c.nodes["c"].member.locks[lockL].grants[0]
 	x := c.nodes["x"]
-	x.sendToMember(x.peer("c"), &Message{Type: MsgYield, Lock: lockL, ID: q.requestID(), Number: q.number})
+	x.env.sendToMember(x.env.peer("c"), &Message{Type: MsgYield, Lock: lockL, ID: q.requestID(), Number: q.number})
 	c.collect("x")
 	c.run(oneT)
 	c.unlock("x", call)
@@ -297,13 +297,13 @@ func TestR70_AnotherNodeCannotReportOnALease(t *testing.T) {
 		c.separate("c")
 		c.run(2 * oneT)
 		member := c.nodes["c"]
-		lease := member.holderLog.timedOut[0]
+		lease := member.member.holderLog.timedOut[0]
 		forged.ID = lease.holder.ID
 		for _, m := range []Message{{Type: MsgKeepAlive}, forged} {
 			m.FromIncarnation, m.Sent = lease.holder.ID.Incarnation, c.clock("c")
 			member.Step(c.clock("c"), (&solo{n: member}).fill("y", m))
 		}
-		if !slices.Contains(member.holderLog.timedOut, lease) {
+		if !slices.Contains(member.member.holderLog.timedOut, lease) {
 			t.Errorf("a %v of another node has concluded the lease", forged.Type)
 		}
 	}

@@ -80,7 +80,7 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
 func (mb *member) remove(q *queuedRequest) {
 	mb.holderLog.ended(q, Outcome{}) // R70: this has no effect if the outcome was known.
-	mb.removeRequest(q)
+	mb.sessions.removeRequest(q)
 	mb.freeRequests.put(q)
 	if q.isGranted() {
 		mb.revoke(q)
@@ -116,5 +116,6 @@ func (mb *member) nextLive(l *lockState) int { return slices.IndexFunc(l.queue, 
 // a dead node would block the lock until that node's session times out. The limit is therefore only
 // a little longer than the time between the KeepAlives of a standby.
 func (mb *member) isLive(q *queuedRequest) bool {
-	return !q.session.disconnected && mb.now < q.session.lastHeard.Add(min(mb.timing.suspicion, mb.timeoutOf(q)))
+	limit := min(mb.env.timing.suspicion, mb.timeoutOf(q))
+	return !q.session.disconnected && mb.env.now < q.session.lastHeard.Add(limit)
 }

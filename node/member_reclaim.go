@@ -10,7 +10,7 @@ package node
 // mayServeReclaims reports whether a new incarnation can be sure that no predecessor runs again. A
 // predecessor that resumed from a checkpoint would not know of the grants that were renewed since.
 func (mb *member) mayServeReclaims() bool {
-	return mb.disk.present && !mb.cfg.CheckpointRemains && !mb.cfg.Standalone && mb.latest().Committed()
+	return mb.env.disk.present && !mb.env.cfg.CheckpointRemains && !mb.env.cfg.Standalone && mb.env.latest().Committed()
 }
 
 // acceptsInStartupWait reports whether the member serves a Request although it is starting.
@@ -18,19 +18,19 @@ func (mb *member) mayServeReclaims() bool {
 // The predecessor must have named the present version. If it had only written that version, its
 // votes for the tree under the previous one might still be valid (R39).
 func (mb *member) acceptsInStartupWait(s *session, m *Message) bool {
-	if !mb.allowsReclaims || !mb.startupWaitIsWritten() { // R45
+	if !mb.allowsReclaims || !mb.env.startupWaitIsWritten() { // R45
 		return false
 	}
 	if q := s.requests[m.Lock]; q != nil && q.id == m.ID.Counter {
 		return true
 	}
-	return m.ToIncarnation == mb.inc && m.Reclaims == mb.named
+	return m.ToIncarnation == mb.env.inc && m.Reclaims == mb.env.named
 }
 
 // noteReclaimedVote lets a starting member continue its predecessor's vote for the majority. That
 // vote was still valid after the predecessor had stopped, so no vote for the tree can be valid.
 func (mb *member) noteReclaimedVote(s *session, m *Message) {
-	if mb.starting && m.ReclaimsVote && m.ToIncarnation == mb.inc {
+	if mb.starting && m.ReclaimsVote && m.ToIncarnation == mb.env.inc {
 		s.reclaimedVote = true
 	}
 }
@@ -51,12 +51,12 @@ func (mb *member) renewsInStartupWait(s *session) bool {
 // reclaimedVersion returns the version under which a holder still counts a grant that a predecessor
 // of member i has given. It returns zero if there is no such grant to reclaim.
 func (rq *requester) reclaimedVersion(r *request, i int) uint64 {
-	p := &rq.peers[i]
+	p := &rq.env.peers[i]
 	if r.state != requestHolding || r.progress[i].inc == p.inc || p.directory == 0 {
 		return 0
 	}
-	for k := range rq.layouts {
-		if version := rq.layouts[k].Version; rq.validity.grantExpiryUnder(r, i, version) > rq.now {
+	for k := range rq.env.layouts {
+		if version := rq.env.layouts[k].Version; rq.validity.grantExpiryUnder(r, i, version) > rq.env.now {
 			return version
 		}
 	}

@@ -140,13 +140,13 @@ func TestR13_StoryOfAReclaimBesideOmittedGrants(t *testing.T) {
 		c.run(2 * oneT)
 		c.holdMany("b", 2)
 		old := c.nodes["a"]
-		cfg := old.cfg
+		cfg := old.env.cfg
 		cfg.PersistentState = c.disks["a"]
 		a, err := Resume(cfg, suspend(old, c.clock("a")), c.clock("a"), int64(c.now))
 		if err != nil {
 			t.Fatal(err)
 		}
-		return a.starting && a.acceptsInStartupWait(a.byName["b"][0], &Message{ToIncarnation: a.inc, Reclaims: a.named})
+		return a.member.starting && a.member.acceptsInStartupWait(a.member.sessions.byName["b"][0], &Message{ToIncarnation: a.env.inc, Reclaims: a.env.named})
 	}
 	if grants("") {
 		t.Error("the member accepts the reclaim")

@@ -76,16 +76,16 @@ func (s *session) rememberEnded(n *member, lock string, id uint64) {
 // busy session reuses the memory of the older generation, and an idle session frees it. No ID
 // outlasts two periods, so a wrong Release does not block a request for longer than that.
 func (s *session) rotateEnded(n *member) {
-	switch period := n.timing.rememberEnded; {
-	case n.now >= s.rotatedAt.Add(2*period):
+	switch period := n.env.timing.rememberEnded; {
+	case n.env.now >= s.rotatedAt.Add(2*period):
 		s.ended[0] = nil
 		s.ended[1] = nil
-		s.rotatedAt = n.now
+		s.rotatedAt = n.env.now
 	case len(s.ended[0]) >= maxEnded:
 		clear(s.ended[1])
 		s.ended[0], s.ended[1] = s.ended[1], s.ended[0]
-		s.rotatedAt = n.now
-	case n.now >= s.rotatedAt.Add(period):
+		s.rotatedAt = n.env.now
+	case n.env.now >= s.rotatedAt.Add(period):
 		s.ended[1] = s.ended[0]
 		s.ended[0] = nil
 		s.rotatedAt = s.rotatedAt.Add(period)
@@ -94,9 +94,9 @@ func (s *session) rotateEnded(n *member) {
 
 // sessionTable indexes the sessions of a member.
 type sessionTable struct {
-	*shared
+	env *environment
 
-	sessions      map[sessionKey]*session
+	byKey         map[sessionKey]*session
 	byName        map[string][]*session // The sessions of each node name, oldest first.
 	clients       int                   // The number of sessions that belong to clients.
 	sessionNumber uint64                // The latest session number.
@@ -114,10 +114,10 @@ func (st *sessionTable) roomFor(name string) bool {
 	if len(st.byName[name]) >= maxIncarnations {
 		return false
 	}
-	return st.peer(name) != nil || st.hasRoomForClient()
+	return st.env.peer(name) != nil || st.hasRoomForClient()
 }
 
-func (st *sessionTable) hasRoomForClient() bool { return st.clients < st.cfg.Limits.Clients }
+func (st *sessionTable) hasRoomForClient() bool { return st.clients < st.env.cfg.Limits.Clients }
 
 // These constants limit the requests of clients at one member, as multiples of Limits.Calls (R32).
 const (
@@ -139,15 +139,17 @@ func (mb *member) refusal(s *session, m *Message) NotReadyReason {
 	if m.Holding {
 		scale = 2
 	}
-	calls := scale * mb.cfg.Limits.Calls
+	calls := scale * mb.env.cfg.Limits.Calls
 	switch {
 	case m.Holding && !s.client:
 	case len(s.requests) >= calls:
 		return ReasonTooManyRequests
 	case !s.client:
-	case mb.requestsOf(s.key.name) >= callsPerClient*calls:
+	case mb.sessions.requestsOf(s.key.name) >= callsPerClient*calls:
 		return ReasonTooManyRequests
-	case mb.clientRequests >= callsOfAllClients*calls, mb.requestsFor(grantedAs(m.Lock)) >= scale*maxRequestsPerLock:
+	case mb.sessions.clientRequests >= callsOfAllClients*calls:
+		return ReasonQueueFull
+	case mb.requestsFor(grantedAs(m.Lock)) >= scale*maxRequestsPerLock:
 		return ReasonQueueFull
 	}
 	return 0
@@ -190,24 +192,24 @@ func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Ins
 	s := &session{
 		key:       key,
 		number:    number,
-		timeout:   st.timing.sessionTimeout,
+		timeout:   st.env.timing.sessionTimeout,
 		lastHeard: lastHeard,
 		openedAt:  lastHeard,
 		requests:  make(map[string]*queuedRequest),
-		client:    st.peer(key.name) == nil,
+		client:    st.env.peer(key.name) == nil,
 	}
-	st.sessions[key] = s
+	st.byKey[key] = s
 	st.byName[key.name] = append(st.byName[key.name], s)
 	if s.client {
 		st.clients++
 	}
-	st.timers.set(s, lastHeard.Add(s.timeout))
+	st.env.timers.set(s, lastHeard.Add(s.timeout))
 	return s
 }
 
 // forgetSession removes a session whose requests have already ended.
 func (st *sessionTable) forgetSession(s *session) {
-	delete(st.sessions, s.key)
+	delete(st.byKey, s.key)
 	if s.client {
 		st.clients--
 	}
@@ -261,7 +263,7 @@ func (st *sessionTable) runsTwice(name string) bool {
 // is refused or dropped.
 func (mb *member) renewSession(m *Message) *session {
 	switch {
-	case !mb.grantsTo(m.From):
+	case !mb.env.grantsTo(m.From):
 		mb.refuse(m, ReasonNotMember)
 		return nil
 	case !m.Type.opensSession() && !mb.addressed(m): // R11
@@ -275,14 +277,14 @@ func (mb *member) renewSession(m *Message) *session {
 	if s.goodbye || s.omitted { // R15, R46
 		return nil
 	}
-	s.lastHeard = mb.now
+	s.lastHeard = mb.env.now
 	s.disconnected = false
 	s.directory = m.Directory
 	// Remember the requester's highest send time, which replies echo. A lower send time is accepted
 	// eventually, so that one wrong value does not persist.
-	if m.Sent >= s.sent || mb.now >= s.sentAt.Add(mb.timing.staleAfter) {
+	if m.Sent >= s.sent || mb.env.now >= s.sentAt.Add(mb.env.timing.staleAfter) {
 		s.sent = m.Sent
-		s.sentAt = mb.now
+		s.sentAt = mb.env.now
 	}
 	return s
 }
@@ -295,41 +297,41 @@ func (mb *member) renewSession(m *Message) *session {
 // repeats its requests.
 func (mb *member) findOrOpenSession(m *Message) *session {
 	key := sessionKey{m.From, m.FromIncarnation}
-	if s := mb.sessions[key]; s != nil {
+	if s := mb.sessions.byKey[key]; s != nil {
 		return s
 	}
-	full := len(mb.byName[key.name]) >= maxIncarnations
-	for _, s := range slices.Clone(mb.byName[key.name]) {
+	full := len(mb.sessions.byName[key.name]) >= maxIncarnations
+	for _, s := range slices.Clone(mb.sessions.byName[key.name]) {
 		if full && s.grants() == nil {
 			mb.endSession(s, EndSuperseded)
 			s.goodbye = true
 		}
 		if s.goodbye {
-			mb.timers.stop(s)
-			mb.forgetSession(s)
+			mb.env.timers.stop(s)
+			mb.sessions.forgetSession(s)
 		}
 	}
-	if !mb.roomFor(key.name) { // R32
+	if !mb.sessions.roomFor(key.name) { // R32
 		return nil
 	}
-	mb.sessionNumber++
-	return mb.openSession(key, mb.sessionNumber, mb.now)
+	mb.sessions.sessionNumber++
+	return mb.sessions.openSession(key, mb.sessions.sessionNumber, mb.env.now)
 }
 
 // checkSession ends a session or the grants that have timed out (R10, R72). Messages do not reset
 // the session's timer, so the timer is rescheduled here if the requester has been heard since.
 func (mb *member) checkSession(s *session) {
 	if !s.goodbye {
-		if mb.now < s.lastHeard.Add(mb.timing.sessionTimeout) {
+		if mb.env.now < s.lastHeard.Add(mb.env.timing.sessionTimeout) {
 			s.rotateEnded(mb)
 			mb.endSilentGrants(s)
-			mb.timers.set(s, s.lastHeard.Add(s.timeout))
+			mb.env.timers.set(s, s.lastHeard.Add(s.timeout))
 			return
 		}
 		mb.holderLog.sessionTimedOut(s)
 		mb.endSession(s, EndExpired)
 	}
-	mb.forgetSession(s)
+	mb.sessions.forgetSession(s)
 }
 
 // endSession ends all grants and requests of a session, and stops counting its requester as one
@@ -391,18 +393,18 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	if latest {
 		mb.setVoteRequest(s, m.NeedMajority)
 	}
-	if m.ToIncarnation == mb.inc {
+	if m.ToIncarnation == mb.env.inc {
 		s.echoed = m.Echo
 	}
 	if m.Overloaded && p == nil { // A voter reports its own condition.
-		mb.overload.clientsUntil = mb.now.Add(mb.timing.keepAliveIdle)
+		mb.env.overload.clientsUntil = mb.env.now.Add(mb.env.timing.keepAliveIdle)
 	}
 	mb.reply(s, &Message{
 		Type:          MsgKeepAliveAck,
-		Rival:         mb.rival(s),
+		Rival:         mb.sessions.rival(s),
 		UnreachableAt: mb.unreachableAddr(p),
-		Sent:          mb.now,
-		Wall:          mb.wallTime(mb.now),
+		Sent:          mb.env.now,
+		Wall:          mb.env.clock.wallTime(mb.env.now),
 		AcceptsTokens: mb.highWater.acceptsTokens(),
 		HighWater:     mb.highWater.highest,
 		Condition:     mb.condition(),
@@ -449,23 +451,23 @@ func (mb *member) findEnded(s *session, expected uint32) {
 // That member cannot notice the problem itself, so it is sent the address that this node dials. The
 // result is empty if the member does reply.
 func (mb *member) unreachableAddr(p *peer) string {
-	if p == nil || p.id == mb.self {
+	if p == nil || p.id == mb.env.self {
 		return ""
 	}
-	since := mb.now.Sub(p.lastKeepAlive)
+	since := mb.env.now.Sub(p.lastKeepAlive)
 	hasReplied := p.lastAckSent != 0 || p.client
 	switch {
 	// On a network without delay, a reply arrives in the same instant as a KeepAlive.
 	case p.lastReply > p.lastKeepAlive, p.lastReply == p.lastKeepAlive && hasReplied:
 		p.unreachableFor = 0
 	// After a longer gap between KeepAlives, both directions were down.
-	case since <= 2*mb.timing.keepAliveIdle:
+	case since <= 2*mb.env.timing.keepAliveIdle:
 		// Do not count the time of a lost KeepAlive, because this node's messages may have been
 		// lost too.
-		p.unreachableFor += min(since, mb.timing.keepAliveIdle)
+		p.unreachableFor += min(since, mb.env.timing.keepAliveIdle)
 	}
-	p.lastKeepAlive = mb.now
-	if p.unreachableFor < mb.timing.unreachable {
+	p.lastKeepAlive = mb.env.now
+	if p.unreachableFor < mb.env.timing.unreachable {
 		return ""
 	}
 	return cmp.Or(p.addr, p.name)
@@ -483,7 +485,7 @@ func (mb *member) mayBlockOthers(q *queuedRequest) bool {
 // so that the waiter can try other members (R21). The remaining waiters find out when they retry,
 // or when they are next.
 func (mb *member) handleDisconnect(name string) {
-	for _, s := range mb.byName[name] {
+	for _, s := range mb.sessions.byName[name] {
 		s.disconnected = true
 		sameLock := func(a, b *queuedRequest) bool { return a.lock == b.lock }
 		for _, q := range slices.CompactFunc(s.requestsWhere(mb.mayBlockOthers), sameLock) {

@@ -16,8 +16,8 @@ func TestR10_SessionEndsAfterSilence(t *testing.T) {
 	out := s.wait(1)
 	s.one(out, "y", MsgGrant)
 	// The member's own session and y's remain.
-	if len(s.n.locks[lockL].queue) != 0 || len(s.n.sessions) != 2 {
-		t.Errorf("want x and w forgotten, got %d in the queue, %d sessions", len(s.n.locks[lockL].queue), len(s.n.sessions))
+	if len(s.n.member.locks[lockL].queue) != 0 || len(s.n.member.sessions.byKey) != 2 {
+		t.Errorf("want x and w forgotten, got %d in the queue, %d sessions", len(s.n.member.locks[lockL].queue), len(s.n.member.sessions.byKey))
 	}
 	after := s.one(s.request("x", 1, 10), "x", MsgQueued)
 	if after.Session <= before.Session {
@@ -37,11 +37,11 @@ func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 	} {
 		s := newMember(t, nil)
 		s.request("x", 1, 10)
-		s.wait(s.n.timing.sessionTimeout - 1)
+		s.wait(s.n.env.timing.sessionTimeout - 1)
 		s.ask("x", m)
-		s.wait(s.n.timing.sessionTimeout - 1)
+		s.wait(s.n.env.timing.sessionTimeout - 1)
 		s.ask("x", Message{Type: MsgKeepAlive, Sent: 5}) // This message was sent long ago.
-		if s.n.locks[lockL] == nil {
+		if s.n.member.locks[lockL] == nil {
 			t.Errorf("%v has not renewed the session", m.Type)
 		}
 	}
@@ -59,7 +59,7 @@ func TestR10_EchoIsTheLatestSendTime(t *testing.T) {
 		t.Error("want the echo of the latest send time")
 	}
 	echo(1 << 62)
-	s.wait(s.n.timing.staleAfter)
+	s.wait(s.n.env.timing.staleAfter)
 	if echo(8) != 8 {
 		t.Error("want a send time in the future forgotten after T/2")
 	}
@@ -82,7 +82,7 @@ func TestR11_MemberDropsMessagesForAStaleIncarnation(t *testing.T) {
 		{Type: MsgGoodbye},
 	} {
 		m.Lock, m.ID.Counter, m.ToIncarnation = lockL, 1, former
-		if out := s.ask("x", m); len(out) > 0 || s.n.locks[lockL].grants[0].session.key.name != "x" {
+		if out := s.ask("x", m); len(out) > 0 || s.n.member.locks[lockL].grants[0].session.key.name != "x" {
 			t.Errorf("%v to a former incarnation: want no effect, got %v", m.Type, shows(out))
 		}
 	}
@@ -181,12 +181,12 @@ func TestR11_LowerNumbersAreAcceptedOnceTheHigherOnesAreSilent(t *testing.T) {
 		wrong.Type = MsgKeepAliveAck
 		s.answer("c", wrong)
 		s.ack("c")
-		if p := &s.n.peers[2]; p.session == 1 && p.inc == s.inc("c") {
+		if p := &s.n.env.peers[2]; p.session == 1 && p.inc == s.inc("c") {
 			t.Errorf("%s: want the lower one ignored at first", name)
 		}
-		s.waitWith(s.n.timing.staleAfter, "a", "b", "c")
+		s.waitWith(s.n.env.timing.staleAfter, "a", "b", "c")
 		s.ack("c")
-		if p := &s.n.peers[2]; p.session != 1 || p.inc != s.inc("c") || !s.n.isUp(p) {
+		if p := &s.n.env.peers[2]; p.session != 1 || p.inc != s.inc("c") || !s.n.env.isUp(p) {
 			t.Errorf("%s: after T/2 want c up in session 1 of %v, got %d of %v", name, s.inc("c"), p.session, p.inc)
 		}
 	}
@@ -198,7 +198,7 @@ func TestR17_GrantsOutliveALateMessageOfAPreviousProcess(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
 	s.answer("a", Message{Type: MsgKeepAliveAck, FromIncarnation: Incarnation{Start: 9}, Echo: s.now - 1})
-	s.waitWith(s.n.timing.staleAfter, "b")
+	s.waitWith(s.n.env.timing.staleAfter, "b")
 	s.ask("a", Message{Type: MsgKeepAlive})
 	if got, ok := s.n.Deadline(s.now, 1); !ok || got != until {
 		t.Errorf("want the lock held until %d as before, got %d, %v", until, got, ok)
@@ -212,10 +212,10 @@ func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s.sessions["a"] = 9
 	s.waitWith(oneT/4, "a", "b", "c")
 	s.sessions["a"] = 1
-	s.waitWith(s.n.timing.staleAfter+oneT/100, "b", "c")
+	s.waitWith(s.n.env.timing.staleAfter+oneT/100, "b", "c")
 	// This is a late reply.
-	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.timing.grantValidity)})
-	if p := &s.n.peers[0]; p.session != 1 || p.grants.under(anyVersion) != until {
+	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.env.timing.grantValidity)})
+	if p := &s.n.env.peers[0]; p.session != 1 || p.grants.under(anyVersion) != until {
 		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.grants.under(anyVersion))
 	}
 }
@@ -231,8 +231,8 @@ func TestR12_LowerIncarnationIsAnotherRequester(t *testing.T) {
 	s.ask("x", Message{Type: MsgKeepAlive, Echo: s.now}) // Echo the member's first reply.
 	s.one(s.request("x", 1, 20), "x", MsgQueued)
 	s.one(s.ask("x", Message{Type: MsgRelease, FromIncarnation: former, Lock: lockL, ID: RequestID{former, 7}}), "x", MsgGrant)
-	if s.keepAlive("x"); len(s.n.sessions) != 3 || len(to(s.all, "x", MsgKeepAliveAck)) != 1 {
-		t.Errorf("want two sessions of x beside the own one, got %d in all, and %v", len(s.n.sessions), shows(s.all))
+	if s.keepAlive("x"); len(s.n.member.sessions.byKey) != 3 || len(to(s.all, "x", MsgKeepAliveAck)) != 1 {
+		t.Errorf("want two sessions of x beside the own one, got %d in all, and %v", len(s.n.member.sessions.byKey), shows(s.all))
 	}
 }
 
@@ -246,11 +246,11 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 	s.none(out, "x", MsgGrant)
 	s.one(out, "x", MsgQueued)
 	for range 9 {
-		s.wait(s.n.timing.sessionTimeout / 9)
+		s.wait(s.n.env.timing.sessionTimeout / 9)
 		s.keepAlive("x")
 	}
 	s.wait(9)
-	if g := s.n.locks[lockL].grants[0]; g.session.key.inc != s.inc("x") {
+	if g := s.n.member.locks[lockL].grants[0]; g.session.key.inc != s.inc("x") {
 		t.Errorf("want the grant with the new incarnation after T(1+d), got %v", g.session.key)
 	}
 }
@@ -297,11 +297,11 @@ func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	}
 	s = newSolo(t, "a", 1, nil)
 	s.lock(1, CallOptions{})
-	s.wait(s.n.timing.startupWait - 1)
+	s.wait(s.n.env.timing.startupWait - 1)
 	if s.acquired(1) {
 		t.Error("a single member without the setting must wait: it cannot know what it granted before")
 	}
-	s.wait(s.n.timing.retry)
+	s.wait(s.n.env.timing.retry)
 	if !s.acquired(1) {
 		t.Error("want the lock after the startup wait")
 	}
@@ -322,13 +322,13 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 		}
 	}
 	const silence = 366_666_667 // T/3(1+d), rounded up
-	s.n.endSession(s.n.sessions[sessionKey{"b", s.n.inc}], EndExpired)
+	s.n.member.endSession(s.n.member.sessions.byKey[sessionKey{"b", s.n.env.inc}], EndExpired)
 	vote("x", false)
 	s.wait(silence / 2) // During this time b also sends votes to itself.
-	last := s.n.votedAt
+	last := s.n.member.votedAt
 	expect("the wish comes", vote("x", true), VoteNone)
 	expect("taken back", vote("x", false), VoteTree)
-	if s.n.votedAt == last {
+	if s.n.member.votedAt == last {
 		t.Fatal("the vote that was given again does not count as the last one")
 	}
 	expect("the wish comes again", vote("x", true), VoteNone)
@@ -338,7 +338,7 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 	expect("after the silence", vote("x", true), VoteMajority)
 	expect("still", vote("x", true), VoteMajority)
 	expect("back", vote("x", false), VoteNone)
-	s.wait(s.n.timing.sessionTimeout - 1)
+	s.wait(s.n.env.timing.sessionTimeout - 1)
 	expect("back one nanosecond early", vote("x", false), VoteNone)
 	s.wait(1)
 	expect("back after the silence", vote("x", false), VoteTree)
@@ -349,11 +349,11 @@ func TestR14_LateKeepAliveDoesNotChangeTheVoteRequest(t *testing.T) {
 	s := newMember(t, nil)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true, Sent: 200})
 	s.ask("x", Message{Type: MsgKeepAlive, Sent: 100})
-	if s.n.majorityRequests != 1 {
-		t.Errorf("want the later wish to stand, got %d", s.n.majorityRequests)
+	if s.n.member.majorityRequests != 1 {
+		t.Errorf("want the later wish to stand, got %d", s.n.member.majorityRequests)
 	}
-	s.wait(s.n.timing.sessionTimeout)
-	if s.n.majorityRequests != 0 {
+	s.wait(s.n.env.timing.sessionTimeout)
+	if s.n.member.majorityRequests != 0 {
 		t.Error("want the wish to end with its session")
 	}
 }
@@ -370,7 +370,7 @@ func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s.ack("a")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
 	const counts = 300_000_000 // T/3(1-d)
-	if until := s.n.peers[0].treeVote.under(anyVersion); until != sent.Add(counts) {
+	if until := s.n.env.peers[0].treeVote.under(anyVersion); until != sent.Add(counts) {
 		t.Errorf("want the vote to count for %d from its echo, got %d", int64(counts), until.Sub(sent))
 	}
 }
@@ -381,13 +381,13 @@ func TestR15_GoodbyeEndsTheSession(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true})
-	s.wait(s.n.timing.sessionTimeout / 2)
+	s.wait(s.n.env.timing.sessionTimeout / 2)
 	s.request("y", 1, 20)
 	s.one(s.ask("x", Message{Type: MsgGoodbye}), "y", MsgGrant)
-	if s.n.majorityRequests != 0 {
+	if s.n.member.majorityRequests != 0 {
 		t.Error("want the wish for majority mode gone")
 	}
-	s.wait(s.n.timing.staleAfter - 1)
+	s.wait(s.n.env.timing.staleAfter - 1)
 	if out := s.request("x", 2, 5); len(out) > 0 {
 		t.Errorf("after the Goodbye: want silence, got %v", shows(out))
 	}
@@ -427,7 +427,7 @@ func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 			t.Fatalf("said after the Goodbye: %s", show(m))
 		}
 	}
-	if s := c.nodes["b"].sessions; len(s) != 2 {
+	if s := c.nodes["b"].member.sessions.byKey; len(s) != 2 {
 		t.Errorf("want member b to have forgotten a, got %d sessions", len(s))
 	}
 }

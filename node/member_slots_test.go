@@ -45,7 +45,7 @@ func TestR1_OnlyConflictingRequestsWaitInquireAndValidate(t *testing.T) {
 		for range 2 { // The poll repeats both messages.
 			s.one(out, "x", MsgInquire)
 			s.one(out, "x", MsgValidate)
-			out = s.wait(s.n.timing.retry)
+			out = s.wait(s.n.env.timing.retry)
 		}
 		s.keepAlive("y")
 		s.one(s.ask("x", Message{Type: MsgYield, Lock: g.Lock, ID: g.ID, Number: g.Number}), "y", MsgGrant)
@@ -70,7 +70,7 @@ func TestR21_WaiterLearnsThatTheOwnerOfAConflictingGrantIsDisconnected(t *testin
 		s := newMember(t, nil)
 		s.requestPart("x", first, 10)
 		s.requestPart("y", second, 20)
-		s.n.handleDisconnect("x")
+		s.n.member.handleDisconnect("x")
 		if out := s.take(); !conflicting {
 			s.none(out, "y", MsgQueued)
 		} else if !s.one(out, "y", MsgQueued).OwnerDisconnected {
@@ -144,7 +144,7 @@ func TestR9_ExclusiveGrantIsValidatedOnceForAllSlots(t *testing.T) {
 		out = append(out, s.requestPart("y", slotOfL(slot+1), 20)...)
 	}
 	s.one(out, "w", MsgValidate)
-	s.one(s.wait(s.n.timing.retry), "w", MsgValidate)
+	s.one(s.wait(s.n.env.timing.retry), "w", MsgValidate)
 }
 
 func TestR59_SlotHasTheTreeOfItsLock(t *testing.T) {

@@ -6,9 +6,9 @@ package node
 // timeoutOf returns the silence after which the grant of a request ends (R10, R72).
 func (mb *member) timeoutOf(q *queuedRequest) Duration {
 	if q.ttl == 0 {
-		return mb.timing.sessionTimeout
+		return mb.env.timing.sessionTimeout
 	}
-	return withDrift(q.ttl, mb.cfg.Drift)
+	return withDrift(q.ttl, mb.env.cfg.Drift)
 }
 
 // setSilenceTimer makes the timer of a session fire in time for the timeout of a grant.
@@ -16,18 +16,18 @@ func (mb *member) setSilenceTimer(q *queuedRequest) {
 	s := q.session
 	if timeout := mb.timeoutOf(q); timeout < s.timeout {
 		s.timeout = timeout
-		mb.timers.setEarlier(s, s.lastHeard.Add(timeout))
+		mb.env.timers.setEarlier(s, s.lastHeard.Add(timeout))
 	}
 }
 
 // endSilentGrants ends the granted requests of a session that has been silent for longer than their
 // TTLs allow. Their IDs are not remembered as ended, so the requester may repeat them.
 func (mb *member) endSilentGrants(s *session) {
-	silence := mb.now.Sub(s.lastHeard)
+	silence := mb.env.now.Sub(s.lastHeard)
 	if silence < s.timeout {
 		return
 	}
-	s.timeout = mb.timing.sessionTimeout
+	s.timeout = mb.env.timing.sessionTimeout
 	var ended []*queuedRequest
 	for _, q := range s.grants() {
 		if silence >= mb.timeoutOf(q) { // R72

@@ -19,26 +19,26 @@ type settlingTimer struct{ timer }
 // nameLatestVersion makes this member name the current version in its replies, as soon as its last
 // vote for the tree has expired (R39). Until then it keeps granting, even if it was removed.
 func (mb *member) nameLatestVersion() {
-	version := mb.latest().Version
-	if mb.named == version {
+	version := mb.env.latest().Version
+	if mb.env.named == version {
 		return
 	}
 	until := mb.voteExpiry()
-	if mb.voted == VoteTree && mb.now < until {
-		mb.timers.set(&mb.settling, until)
+	if mb.voted == VoteTree && mb.env.now < until {
+		mb.env.timers.set(&mb.settling, until)
 		return
 	}
-	mb.named = version
+	mb.env.named = version
 	mb.allowsReclaims = false // R13
-	mb.isVoter = mb.membership.IsVoter()
-	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
-		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)
-		mb.timers.set(&mb.settling, mb.settledAt)
+	mb.env.isVoter = mb.env.membership.IsVoter()
+	if version > 1 && mb.env.membership.CanVote() { // No reply counts under a version before the first.
+		mb.settledAt = mb.env.now.Add(mb.env.timing.sessionTimeout)
+		mb.env.timers.set(&mb.settling, mb.settledAt)
 	}
 }
 
 // settled reports whether this member is a voter, and none of its replies counts under an earlier
 // version any more (R39). After a crash, the startup wait ensures this.
 func (mb *member) settled() bool {
-	return mb.isVoter && !mb.starting && mb.named == mb.latest().Version && mb.now >= mb.settledAt
+	return mb.env.isVoter && !mb.starting && mb.env.named == mb.env.latest().Version && mb.env.now >= mb.settledAt
 }

@@ -27,7 +27,7 @@ type watchedLock struct {
 
 // watchTable serves the nodes that watch locks at this member (R61).
 type watchTable struct {
-	*shared
+	env    *environment
 	member *member
 
 	watched  map[string]*watchedLock // The keys are users' names.
@@ -40,7 +40,7 @@ type watchTable struct {
 // handleWatch starts or renews a watch, and replies with the grants of the lock. A member in its
 // startup wait does not reply, because it does not know its predecessor's grants.
 func (wt *watchTable) handleWatch(m *Message) {
-	s := wt.member.sessions[sessionKey{m.From, m.FromIncarnation}]
+	s := wt.member.sessions.byKey[sessionKey{m.From, m.FromIncarnation}]
 	if s == nil || s.goodbye || wt.member.starting || parseName(m.Lock).Role != RoleLock {
 		return
 	}
@@ -49,22 +49,22 @@ func (wt *watchTable) handleWatch(m *Message) {
 	noRoomForClient := s.client && wt.watchers >= maxWatchers
 	full := len(s.watches) >= 2*MaxWatches || noRoomForClient
 	tooMany := !renewed && full
-	if tooMany || s.limits.watch.full(wt.now) { // R32
-		wt.replyBusy(m)
+	if tooMany || s.limits.watch.full(wt.env.now) { // R32
+		wt.env.replyBusy(m)
 		return
 	}
-	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
+	s.limits.watch.add(wt.env.now, min(wt.env.timing.ttl, Second)/(4*MaxWatches))
 	w := wt.watched[m.Lock]
 	report := wt.report(m.Lock)
 	if w == nil {
 		w = &watchedLock{lock: m.Lock, reported: report.List[0].Grants}
 		wt.watched[m.Lock] = w
-		wt.timers.set(w, wt.now)
+		wt.env.timers.set(w, wt.env.now)
 	}
 	if s.watches == nil {
 		s.watches = make(map[string]Instant)
 	}
-	s.watches[m.Lock] = wt.now.Add(wt.timing.ttl)
+	s.watches[m.Lock] = wt.env.now.Add(wt.env.timing.ttl)
 	if !renewed {
 		w.watchers = append(w.watchers, s)
 		wt.watchers++
@@ -77,15 +77,15 @@ func (wt *watchTable) handleWatch(m *Message) {
 func (wt *watchTable) endWatches(s *session) {
 	for _, lock := range sortedKeys(s.watches) {
 		w := wt.watched[lock]
-		w.nextPoll = wt.now
-		wt.timers.set(w, wt.now)
+		w.nextPoll = wt.env.now
+		wt.env.timers.set(w, wt.env.now)
 	}
 	s.watches = nil
 }
 
 func (wt *watchTable) reply(s *session, lock string, report *Report) {
-	wt.sequence = max(wt.sequence+1, uint64(wt.now))
-	wt.send(&Message{
+	wt.sequence = max(wt.sequence+1, uint64(wt.env.now))
+	wt.env.send(&Message{
 		Type:          MsgWatchReply,
 		To:            s.key.name,
 		ToIncarnation: s.key.inc,
@@ -120,27 +120,27 @@ func (wt *watchTable) report(lock string) *Report {
 	for _, l := range wt.covered(lock) {
 		wt.member.reportGrants(&r, l)
 	}
-	return &Report{Node: wt.cfg.Name, Incarnation: wt.inc, Member: true, List: []LockReport{r}}
+	return &Report{Node: wt.env.cfg.Name, Incarnation: wt.env.inc, Member: true, List: []LockReport{r}}
 }
 
 // changed schedules a report to the watchers of a lock whose grants may have changed. The report is
 // sent in the current step, unless that would exceed the rate limit.
 func (wt *watchTable) changed(l *lockState) {
 	if w := wt.watchOf(l); w != nil {
-		wt.timers.setEarlier(w, max(wt.now, w.updates.emptyAt.Add(-adminBurst)))
+		wt.env.timers.setEarlier(w, max(wt.env.now, w.updates.emptyAt.Add(-adminBurst)))
 	}
 }
 
 // update polls a watched lock if a poll is due, and reports any change to its watchers (R61).
 func (wt *watchTable) update(w *watchedLock) {
-	if wt.now >= w.nextPoll {
+	if wt.env.now >= w.nextPoll {
 		wt.poll(w)
 	}
 	if len(w.watchers) == 0 {
 		delete(wt.watched, w.lock)
 		return
 	}
-	wt.timers.set(w, w.nextPoll)
+	wt.env.timers.set(w, w.nextPoll)
 	wt.announceWatch(w)
 	report := wt.report(w.lock)
 	grants := report.List[0].Grants
@@ -149,7 +149,7 @@ func (wt *watchTable) update(w *watchedLock) {
 		return
 	}
 	w.reported = grants
-	w.updates.add(wt.now, Second/updatesPerSecond)
+	w.updates.add(wt.env.now, Second/updatesPerSecond)
 	for _, s := range w.watchers {
 		wt.reply(s, w.lock, report)
 	}
@@ -158,9 +158,9 @@ func (wt *watchTable) update(w *watchedLock) {
 // poll removes the watchers that have not renewed their watch, and validates the grants. Without a
 // waiter, nothing else would reveal a lost announcement of the holder.
 func (wt *watchTable) poll(w *watchedLock) {
-	w.nextPoll = wt.now.Add(wt.timing.retry)
+	w.nextPoll = wt.env.now.Add(wt.env.timing.retry)
 	w.watchers = slices.DeleteFunc(w.watchers, func(s *session) bool {
-		expired := s.watches[w.lock] <= wt.now
+		expired := s.watches[w.lock] <= wt.env.now
 		if expired {
 			delete(s.watches, w.lock)
 			wt.watchers--
@@ -170,7 +170,7 @@ func (wt *watchTable) poll(w *watchedLock) {
 	if len(w.watchers) == 0 {
 		return
 	}
-	wt.member.validateOldest(wt.listed(w.lock), maxValidates, wt.timing.retry)
+	wt.member.validateOldest(wt.listed(w.lock), maxValidates, wt.env.timing.retry)
 }
 
 // announceWatch validates the grants whose owners do not know yet that the lock is watched, so that
@@ -181,7 +181,7 @@ func (wt *watchTable) announceWatch(w *watchedLock) {
 	})
 	wt.member.validateOldest(unaware, maxValidates, 0)
 	if len(unaware) > maxValidates {
-		wt.timers.setEarlier(w, wt.now.Add(wt.timing.alignment))
+		wt.env.timers.setEarlier(w, wt.env.now.Add(wt.env.timing.alignment))
 	}
 }
 

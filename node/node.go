@@ -14,11 +14,11 @@ import "github.com/treequorum/dmutex/node/membership"
 // would on different machines, so the safety argument needs no special case for a node that grants
 // to itself.
 type Core struct {
-	shared
-	member
-	requester
-	observer observer
-	admin    admin
+	env       environment
+	member    member
+	requester requester
+	observer  observer
+	admin     admin
 }
 
 // New returns a node that starts at now with no memory of earlier grants. The argument wall is the
@@ -30,10 +30,10 @@ func New(cfg Config, now Instant, wall int64) (*Core, error) {
 	}
 	n.startMembership(&cfg, membership.State{})
 	n.startValues(&cfg)
-	n.setLayouts([]*membership.Configuration{n.membership.Configuration()})
-	n.publishPeers()
-	n.startMember()
-	n.startRequester()
+	n.requester.setLayouts([]*membership.Configuration{n.env.membership.Configuration()})
+	n.env.publishPeers()
+	n.member.start()
+	n.requester.start()
 	n.runUntilIdle(now)
 	return n, nil
 }
@@ -45,60 +45,65 @@ func newNode(cfg *Config, now Instant, wall int64) (*Core, error) {
 		return nil, err
 	}
 	n := new(Core)
-	n.init(cfg, now, wall)
+	n.env.init(cfg, now, wall)
 	n.initRoles()
 	return n, nil
 }
 
 // initRoles creates the empty roles, and points their parts at each other.
 func (n *Core) initRoles() {
-	sh := &n.shared
+	env := &n.env
 	n.member = member{
-		shared: sh,
-		sessionTable: sessionTable{
-			shared:   sh,
-			sessions: make(map[sessionKey]*session),
-			byName:   make(map[string][]*session),
+		env: env,
+		sessions: sessionTable{
+			env:    env,
+			byKey:  make(map[sessionKey]*session),
+			byName: make(map[string][]*session),
 		},
 		locks:      make(map[string]*lockState),
 		lockNames:  make(nameIndex),
-		highWater:  highWater{shared: sh, recent: make(map[string]acceptedToken), ceiling: n.disk.written.Ceiling},
-		watchTable: watchTable{shared: sh, member: &n.member, watched: make(map[string]*watchedLock)},
-		holderLog:  holderLog{shared: sh, member: &n.member},
+		highWater:  highWater{env: env, recent: make(map[string]acceptedToken), ceiling: n.env.disk.written.Ceiling},
+		watchTable: watchTable{env: env, member: &n.member, watched: make(map[string]*watchedLock)},
+		holderLog:  holderLog{env: env, member: &n.member},
 	}
-	table := &n.requestTable
+	table := &n.requester.table
 	n.requester = requester{
-		shared:       sh,
-		requestTable: requestTable{shared: sh, locals: make(map[string]*localLock), localNames: make(nameIndex)},
-		validity:     validity{shared: sh},
-		callers:      callTable{shared: sh, table: table, validity: &n.validity, byID: make(map[CallID]*caller)},
-		heartbeat:    heartbeat{shared: sh, table: table, validity: &n.validity},
-		tokens:       committer{shared: sh, table: table, validity: &n.validity},
-		cache:        lockCache{shared: sh, table: table, streaks: make(map[hash]int)},
-		semaphores:   semaphoreTable{shared: sh, requester: &n.requester, waiting: make(map[CallID]*semaphoreCall)},
+		env:        env,
+		table:      requestTable{env: env, locals: make(map[string]*localLock), localNames: make(nameIndex)},
+		validity:   validity{env: env},
+		callers:    callTable{env: env, table: table, validity: &n.requester.validity, byID: make(map[CallID]*caller)},
+		heartbeat:  heartbeat{env: env, table: table, validity: &n.requester.validity},
+		tokens:     committer{env: env, table: table, validity: &n.requester.validity},
+		cache:      lockCache{env: env, table: table, streaks: make(map[hash]int)},
+		semaphores: semaphoreTable{env: env, requester: &n.requester, waiting: make(map[CallID]*semaphoreCall)},
 	}
-	n.observer = observer{shared: sh, watches: make(map[string]*watch)}
-	n.admin = admin{shared: sh, node: n}
+	n.observer = observer{env: env, watches: make(map[string]*watch)}
+	n.admin = admin{env: env, node: n}
 }
 
 // TakeOutput returns the messages, events and writes produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.
 func (n *Core) TakeOutput() Output {
-	messages := n.out.Messages
-	events := n.out.Events
+	messages := n.env.out.Messages
+	events := n.env.out.Events
 	// Reusing the arrays keeps the common path free of allocations.
-	n.out.Messages = messages[:0]
-	n.out.Events = events[:0]
-	return Output{Messages: messages, Events: events, Write: n.nextWrite(), Append: n.valueMachine.NextBatch()}
+	n.env.out.Messages = messages[:0]
+	n.env.out.Events = events[:0]
+	return Output{
+		Messages: messages,
+		Events:   events,
+		Write:    n.member.nextWrite(),
+		Append:   n.env.valueMachine.NextBatch(),
+	}
 }
 
 // NextTick returns when Tick must be called next. A call of any other method may change that time.
 func (n *Core) NextTick() Instant {
-	next, ok := n.timers.next()
+	next, ok := n.env.timers.next()
 	if !ok {
-		next = n.now.Add(n.timing.keepAliveIdle)
+		next = n.env.now.Add(n.env.timing.keepAliveIdle)
 	}
-	if deadline, ok := n.deadlines.next(); ok {
+	if deadline, ok := n.requester.table.deadlines.next(); ok {
 		return min(next, deadline)
 	}
 	return next
@@ -109,14 +114,14 @@ func (n *Core) NextTick() Instant {
 // lets values expire. Mutual exclusion does not depend on it.
 func (n *Core) SetWallClock(now Instant, wall int64) {
 	n.runUntilIdle(now)
-	n.wallOffset = wall - int64(n.now)
+	n.env.clock.wallOffset = wall - int64(n.env.now)
 }
 
 // Lock starts to acquire a lock under a new call ID. The call ends with [EventAcquired] or
 // [EventFailed].
 func (n *Core) Lock(now Instant, call CallID, lock string, opt CallOptions) {
 	n.runUntilIdle(now)
-	n.startCall(call, lock, opt)
+	n.requester.startCall(call, lock, opt)
 	n.runUntilIdle(now)
 }
 
@@ -126,20 +131,20 @@ func (n *Core) Lock(now Instant, call CallID, lock string, opt CallOptions) {
 func (n *Core) Cancel(now Instant, call CallID) bool {
 	n.runUntilIdle(now)
 	defer n.runUntilIdle(now)
-	return n.cancel(call)
+	return n.requester.cancel(call)
 }
 
 // Unlock ends the lease of a call. It reports whether the call held the lock until now.
 func (n *Core) Unlock(now Instant, call CallID) bool {
 	n.runUntilIdle(now)
 	defer n.runUntilIdle(now)
-	return n.unlock(call)
+	return n.requester.unlock(call)
 }
 
 // PreventHandoff makes the Unlock of a call release the lock, so that the node's other callers wait
 // behind those of other nodes (R25). It does nothing if the call holds no lease.
 func (n *Core) PreventHandoff(call CallID) {
-	if c := n.callers.lease(call); c != nil {
+	if c := n.requester.callers.lease(call); c != nil {
 		c.noHandoff = true
 	}
 }
@@ -150,14 +155,14 @@ func (n *Core) PreventHandoff(call CallID) {
 func (n *Core) RequestToken(now Instant, call CallID) error {
 	n.runUntilIdle(now)
 	defer n.runUntilIdle(now)
-	c := n.callers.lease(call)
+	c := n.requester.callers.lease(call)
 	if c == nil || c.local.isShare() { // R57
 		return nil
 	}
-	if !n.membersHaveDirectories() { // R28
+	if !n.env.membersHaveDirectories() { // R28
 		return ErrNoDirectory
 	}
-	n.tokens.requestToken(c)
+	n.requester.tokens.requestToken(c)
 	return nil
 }
 
@@ -165,18 +170,18 @@ func (n *Core) RequestToken(now Instant, call CallID) error {
 // second result is false if the call holds no lease.
 func (n *Core) Deadline(now Instant, call CallID) (Instant, bool) {
 	n.runUntilIdle(now)
-	c := n.callers.lease(call)
+	c := n.requester.callers.lease(call)
 	if c == nil {
 		return 0, false
 	}
-	until := n.validity.leaseDeadlines(c.local.req).until
-	return until, until > n.now
+	until := n.requester.validity.leaseDeadlines(c.local.req).until
+	return until, until > n.env.now
 }
 
 // Leaseholder returns the call that has the lease of a lock on this node. The lease may have
 // expired since the last step; see [Core.Deadline].
 func (n *Core) Leaseholder(lock string) (CallID, bool) {
-	l := n.locals[lock]
+	l := n.requester.table.locals[lock]
 	if l == nil || l.lease == nil {
 		return 0, false
 	}
@@ -191,13 +196,13 @@ func (n *Core) Leaseholder(lock string) (CallID, bool) {
 // this node out.
 func (n *Core) Shutdown(now Instant) {
 	n.runUntilIdle(now)
-	if n.isRunning() {
-		n.shutdown()
+	if n.env.isRunning() {
+		n.requester.shutdown()
 	}
-	n.closed = true
+	n.env.closed = true
 	n.runUntilIdle(now)
 }
 
 // SetVerbose enables or disables the events that trace requests and grants, from [EventRequested] to
 // [EventStartupWaitOver]. They are disabled by default, and they do not affect the protocol.
-func (n *Core) SetVerbose(on bool) { n.verbose = on }
+func (n *Core) SetVerbose(on bool) { n.env.verbose = on }

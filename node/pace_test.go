@@ -61,7 +61,7 @@ func TestFirstLockFollowsTheStartupWait(t *testing.T) {
 		for _, before := range []Duration{0, longTTL, longTTL * 11 / 10} {
 			c := startedCluster(t, 3, longTTL)
 			c.run(before)
-			wait := c.nodes["a"].timing.startupWait
+			wait := c.nodes["a"].env.timing.startupWait
 			if late := before + c.timeToAcquire(name, CallOptions{}) - wait; late > Second/2 {
 				t.Errorf("a call of %s after %d ns succeeds %d ns after the startup wait", name, before, late)
 			}

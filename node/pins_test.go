@@ -37,12 +37,12 @@ func TestFormatsArePinned(t *testing.T) {
 // name. The quorums of two different trees need not intersect.
 func treesOf(t *testing.T, members int) string {
 	n, digest := newSolo(t, "a", members, nil).n, sha256.New()
-	names := n.latest().Names()
+	names := n.env.latest().Names()
 	for length := range 50 {
 		lock := strings.Repeat("Aé/ ", length) + "z."
 		for _, name := range []LockName{{lock, RoleLock, 0}, {lock, RoleShare, 2}, {lock, RoleSlot, 3}, {lock, RoleQueue, 0}} {
 			for i, member := range names {
-				fmt.Fprintln(digest, member, n.tree(n.latest(), name.Encode()).Parent(i))
+				fmt.Fprintln(digest, member, n.env.tree(n.env.latest(), name.Encode()).Parent(i))
 			}
 		}
 	}

@@ -75,7 +75,7 @@ func TestV5_UnfinishedValueDoesNotEndALease(t *testing.T) {
 			t.Fatalf("read %q, want the unfinished value", found.Data)
 		}
 		for _, name := range letters(3) { // An eviction has this effect.
-			c.nodes[name].highWater.raise(c.nodes["a"].highWater.highest + 1)
+			c.nodes[name].member.highWater.raise(c.nodes["a"].member.highWater.highest + 1)
 		}
 		c.only(reached)
 		got := outcome(h.write(value.Value{Data: "next"}, 2*oneT))
@@ -147,8 +147,8 @@ func TestV8_ScanWaitsForTheClocksOfAMajorityThatIsUp(t *testing.T) {
 	c.nodes["a"].Values().Scan(c.clock("a"), value.Query{Lock: lockL})
 	c.events["a"] = nil
 	for end := c.now.Add(2 * MaxPace); c.now < end; c.run(Millisecond / 2) {
-		for i := range c.nodes["a"].peers {
-			c.nodes["a"].peers[i].wallAt = 0
+		for i := range c.nodes["a"].env.peers {
+			c.nodes["a"].env.peers[i].wallAt = 0
 		}
 		c.collect("a")
 	}

@@ -98,7 +98,7 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 	c.wantPending("a", "c has a new state directory, and joins again once its previous process is silent")
 	c.run(4 * oneT)
 	config := c.nodes["a"].Configuration()
-	if config.Version != 3 || config.Voters[2].Directory == old || !c.nodes["c"].isVoter || c.event("a", EventLost, held) != nil {
+	if config.Version != 3 || config.Voters[2].Directory == old || !c.nodes["c"].env.isVoter || c.event("a", EventLost, held) != nil {
 		t.Errorf("got %+v, want a new directory for c in version 3 and no lost lease", config)
 	}
 }
@@ -181,7 +181,7 @@ func TestM1_NodesWithoutAWrittenIDDoNotReplaceEachOther(t *testing.T) {
 	for _, name := range letters(2) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 9}})
 	}
-	if s.n.stopped {
+	if s.n.env.stopped {
 		t.Error("the node has stopped because of a process that may have another directory")
 	}
 }
@@ -189,7 +189,7 @@ func TestM1_NodesWithoutAWrittenIDDoNotReplaceEachOther(t *testing.T) {
 func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
 	s := newVoter(t)
 	s.ask("y", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: configuration(2, "ab")}})
-	if s.n.disk.writing != nil {
+	if s.n.env.disk.writing != nil {
 		t.Error("the voter adopts a configuration from a node without a directory")
 	}
 }
@@ -203,7 +203,7 @@ func TestM2_FoundingWaitsForEveryFounder(t *testing.T) {
 		t.Errorf("a waits for an answer of %q, want c", got)
 	}
 	c.start("c")
-	c.run(c.nodes["c"].timing.startupWait + 10*Millisecond)
+	c.run(c.nodes["c"].env.timing.startupWait + 10*Millisecond)
 	c.wantVoters("abc", "a", "b", "c")
 }
 
@@ -224,7 +224,7 @@ func TestM2_FoundingEndsWithTheSwitchOrTheProcess(t *testing.T) {
 		"crash":      func(c *cluster) { c.start("a") },
 		"clean restart": func(c *cluster) {
 			old := c.nodes["a"]
-			cfg := old.cfg
+			cfg := old.env.cfg
 			cfg.PersistentState = c.disks["a"]
 			var err error
 			if c.nodes["a"], err = Resume(cfg, suspend(old, c.clock("a")), c.clock("a"), int64(c.now)); err != nil {
@@ -339,7 +339,7 @@ func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {
 	c.start("a")
 	c.setPeers(letters(3), "b", "c")
 	c.run(2 * oneT)
-	if !c.nodes["b"].isVoter || !c.nodes["c"].isVoter {
+	if !c.nodes["b"].env.isVoter || !c.nodes["c"].env.isVoter {
 		t.Errorf("b and c have the status %+v and %+v, want voters", c.membership("b"), c.membership("c"))
 	}
 }
@@ -542,7 +542,7 @@ func TestM6_TokensRiseAfterRecoveryFromAnOldDirectory(t *testing.T) {
 	c := durableCluster(t, 3)
 	old := *c.disks["a"]
 	c.crash("a")
-	c.nodes["b"].cfg.Limits.TokenReserve, c.nodes["c"].cfg.Limits.TokenReserve = 1<<30, 1<<30
+	c.nodes["b"].env.cfg.Limits.TokenReserve, c.nodes["c"].env.cfg.Limits.TokenReserve = 1<<30, 1<<30
 	var last uint64
 	var elapsed Duration
 	for last <= old.Ceiling+recoveryGap+1<<20 {
@@ -616,7 +616,7 @@ func TestR43_WaiterBypassesAMemberThatIsAhead(t *testing.T) {
 	c.full["c"] = true
 	c.join("d", letters(4))
 	c.setPeers(letters(4), letters(3)...)
-	for end := c.now.Add(10 * oneT); c.nodes["a"].latest().Version == 1 && c.now < end; {
+	for end := c.now.Add(10 * oneT); c.nodes["a"].env.latest().Version == 1 && c.now < end; {
 		c.run(Millisecond / 2)
 	}
 	c.full["b"] = true
@@ -662,8 +662,8 @@ func TestR72_FrequentKeepAlivesCauseFewHellos(t *testing.T) {
 		c := durableCluster(t, 3)
 		c.crash("a")
 		b := c.nodes["b"]
-		m.To, m.FromIncarnation, m.Fingerprint = "b", Incarnation{Start: 1, Random: 1}, b.fingerprint
-		m.Cluster = cmp.Or(m.Cluster, b.latest().Cluster)
+		m.To, m.FromIncarnation, m.Fingerprint = "b", Incarnation{Start: 1, Random: 1}, b.env.fingerprint
+		m.Cluster = cmp.Or(m.Cluster, b.env.latest().Cluster)
 		if disk := c.disks[m.From]; disk != nil {
 			m.Directory = cmp.Or(m.Directory, disk.Membership.Directory)
 		}
@@ -689,18 +689,18 @@ func TestR72_EachProcessIsInformed(t *testing.T) {
 	const processes = 2 * quorum.MaxMembers
 	for i := range int64(processes) {
 		a.Step(c.clock("a"), Message{
-			Type: MsgKeepAlive, From: "y", To: "a", FromIncarnation: Incarnation{Start: i + 1}, Fingerprint: a.fingerprint,
+			Type: MsgKeepAlive, From: "y", To: "a", FromIncarnation: Incarnation{Start: i + 1}, Fingerprint: a.env.fingerprint,
 		})
 		c.collect("a")
 	}
 	if _, sent := c.count(); sent[MsgMembershipReply] != processes {
 		t.Errorf("a has informed %d processes, want %d", sent[MsgMembershipReply], processes)
 	}
-	if got := len(a.informed.processes); got > 1+quorum.MaxMembers {
+	if got := len(a.env.informed.processes); got > 1+quorum.MaxMembers {
 		t.Errorf("a remembers %d processes, want at most %d", got, 1+quorum.MaxMembers)
 	}
-	if c.run(oneT / 2); a.informed.processes != nil {
-		t.Errorf("a still remembers %d processes", len(a.informed.processes))
+	if c.run(oneT / 2); a.env.informed.processes != nil {
+		t.Errorf("a still remembers %d processes", len(a.env.informed.processes))
 	}
 }
 
@@ -744,7 +744,7 @@ func TestR43_ReturningVoterLearnsTheConfiguration(t *testing.T) {
 		}
 		c.run(3 * oneT)
 		c.wantVoters("abc", "a", "b")
-		if c.nodes["c"].latest().Committed() {
+		if c.nodes["c"].env.latest().Committed() {
 			t.Fatal("c has learned version 1")
 		}
 		testReturningVoter(c)
@@ -754,7 +754,7 @@ func TestR43_ReturningVoterLearnsTheConfiguration(t *testing.T) {
 func testReturningVoter(c *cluster) {
 	c.filter = func(m *Message) verdict { // Only a reply can be sent without an address.
 		from := c.nodes[m.From]
-		if m.Type.FromMember() || from.peer(m.To) != nil || slices.Contains(from.membership.Peers(), m.To) {
+		if m.Type.FromMember() || from.env.peer(m.To) != nil || slices.Contains(from.env.membership.Peers(), m.To) {
 			return pass
 		}
 		return drop
@@ -795,7 +795,7 @@ func TestR43_WaiterWithAFullDiskIgnoresARemovedMember(t *testing.T) {
 	healthy := c.lock("b", lockL)
 	c.run(10 * Millisecond)
 	c.mustAcquire("b", healthy)
-	if got := c.nodes["c"].stats.Withdrawals; got != 1 {
+	if got := c.nodes["c"].env.stats.Withdrawals; got != 1 {
 		t.Errorf("c has counted %d withdrawals, want 1", got)
 	}
 }

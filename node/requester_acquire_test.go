@@ -17,7 +17,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
 	s.grant("b", 1)
 	// A reply just before the retry is due must not postpone the retry.
-	s.none(s.waitWith(s.n.timing.retry-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
+	s.none(s.waitWith(s.n.env.timing.retry-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
 	s.answer("a", Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Owner: "y"})
 	out = s.waitWith(1, "a", "b", "c")
 	again := s.one(out, "a", MsgRequest)
@@ -25,7 +25,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	if again.ID != first.ID || again.RequestTime != first.RequestTime {
 		t.Errorf("want the same request again, got %+v after %+v", again, first)
 	}
-	s.one(s.waitWith(s.n.timing.retry, "a", "b", "c"), "a", MsgRequest)
+	s.one(s.waitWith(s.n.env.timing.retry, "a", "b", "c"), "a", MsgRequest)
 }
 
 // A requester repeats its Request at once when the member's session or incarnation changes.
@@ -154,8 +154,8 @@ func TestR17_NewIncarnationCountsFromItsOwnEcho(t *testing.T) {
 	s.ack("a")
 	s.incs["a"] = Incarnation{Start: 9}
 	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: asked})
-	if until, ok := s.n.Deadline(s.now, 1); !ok || until != asked.Add(s.n.timing.grantValidity) {
-		t.Errorf("want the deadline at %d, got %d, %v", asked.Add(s.n.timing.grantValidity), until, ok)
+	if until, ok := s.n.Deadline(s.now, 1); !ok || until != asked.Add(s.n.env.timing.grantValidity) {
+		t.Errorf("want the deadline at %d, got %d, %v", asked.Add(s.n.env.timing.grantValidity), until, ok)
 	}
 }
 
@@ -312,9 +312,9 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 		id := s.id()
 		s.grant("b", 5)
 		s.one(s.answer("b", Message{Type: MsgInquire, Lock: lockL, ID: id, Number: 5}), "b", MsgYield)
-		s.waitWith(s.n.timing.staleAfter, "a", "c")
+		s.waitWith(s.n.env.timing.staleAfter, "a", "c")
 		s.answer("b", Message{Type: MsgInquire, FromIncarnation: late, Lock: lockL, ID: id, Number: 1})
-		s.waitWith(s.n.timing.staleAfter, "a", "c")
+		s.waitWith(s.n.env.timing.staleAfter, "a", "c")
 		s.ack("b")
 		// This is a late duplicate of the first Grant.
 		s.answer("b", Message{Type: MsgGrant, Lock: lockL, ID: id, Number: 5})
@@ -403,8 +403,8 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 func TestR53_WaiterRenewsVotesBeforeTheyExpire(t *testing.T) {
 	for roundTrip, want := range map[Duration]Duration{oneT / 9: oneT / 8, oneT / 5: oneT / 16} {
 		s := newClient(t, 3, nil)
-		for i := range s.n.peers {
-			s.n.peers[i].roundTrip = roundTrip
+		for i := range s.n.env.peers {
+			s.n.env.peers[i].roundTrip = roundTrip
 		}
 		s.lock(1, CallOptions{})
 		s.wait(want - 1)

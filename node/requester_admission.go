@@ -7,34 +7,34 @@ import "slices"
 
 // SharesRequest reports whether an exclusive call for the lock would use an existing request, and
 // would therefore cause no message.
-func (n *Core) SharesRequest(lock string) bool { return n.locals[lock] != nil }
+func (n *Core) SharesRequest(lock string) bool { return n.requester.table.locals[lock] != nil }
 
 // Distance returns the round trip to the farthest member that is up, without jitter (R64).
-func (n *Core) Distance() Duration { return n.maxDistance(n.upSet()) }
+func (n *Core) Distance() Duration { return n.env.maxDistance(n.env.upSet()) }
 
 // Obstacle returns the members that a new call could not use.
 func (n *Core) Obstacle(now Instant) WaitInfo {
 	n.runUntilIdle(now)
-	return n.callers.memberInfo(n.upSet())
+	return n.requester.callers.memberInfo(n.env.upSet())
 }
 
 // Responsive reports whether a quorum of the members is up, or would be up if their replies were
 // not delayed.
 func (n *Core) Responsive() bool {
-	return n.hasQuorum(n.upSet().Union(n.peersWhere(n.keepsReplying)).Minus(n.membersAhead()))
+	return n.env.hasQuorum(n.env.upSet().Union(n.env.peersWhere(n.env.keepsReplying)).Minus(n.env.membersAhead()))
 }
 
 // keepsReplying reports whether a member grants locks and has replied recently, however late.
 // Replies keep arriving under congestion, but not during a partition.
-func (sh *shared) keepsReplying(p *peer) bool {
+func (env *environment) keepsReplying(p *peer) bool {
 	refuses := p.notReady || p.mismatch || p.behind
-	return !refuses && p.lastAckSent != 0 && sh.now < p.lastReply.Add(sh.timing.retry)
+	return !refuses && p.lastAckSent != 0 && env.now < p.lastReply.Add(env.timing.retry)
 }
 
 // SetOverloaded sets whether this node's callers have been waiting for admission for some time.
 // A member reports that in its [Condition]. A client reports it to the members, which then report
 // it as their own condition.
-func (n *Core) SetOverloaded(overloaded bool) { n.overload.own = overloaded }
+func (n *Core) SetOverloaded(overloaded bool) { n.env.overload.own = overloaded }
 
 // overloadReport is what a node knows about a lasting overload, for display.
 type overloadReport struct {
@@ -55,13 +55,13 @@ func (ct *callTable) notifyQueued(r *request) {
 	}
 	silent := r.targets.Filter(func(i int) bool { return r.progress[i].number == 0 && r.progress[i].queuedAt == 0 })
 	allReplied := silent.Empty() && r.noQuorumSince == 0
-	if l.lease == nil && !allReplied && !ct.hasQuorum(r.targets.Minus(silent)) {
+	if l.lease == nil && !allReplied && !ct.env.hasQuorum(r.targets.Minus(silent)) {
 		return
 	}
 	for _, c := range l.queue {
 		if c.untilQueued {
 			c.untilQueued = false
-			ct.emit(Event{Type: EventQueuedBehind, Call: c.id, Lock: l.name})
+			ct.env.emit(Event{Type: EventQueuedBehind, Call: c.id, Lock: l.name})
 		}
 	}
 }

@@ -13,7 +13,7 @@ const (
 // Unlock, so that the next Lock needs no messages (R51). No application holds a lock while it is
 // cached. Members cannot tell a cached request from any other granted request.
 type lockCache struct {
-	*shared
+	env   *environment
 	table *requestTable
 
 	streaks map[hash]int // The number of consecutive uncontended requests, by streakKey.
@@ -44,17 +44,17 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	if streak == 0 && len(lc.streaks) >= maxStreaks {
 		clear(lc.streaks)
 	}
-	streak = min(streak+1, lc.cfg.Limits.CacheAfter)
+	streak = min(streak+1, lc.env.cfg.Limits.CacheAfter)
 	lc.streaks[key] = streak
-	return streak == lc.cfg.Limits.CacheAfter
+	return streak == lc.env.cfg.Limits.CacheAfter
 }
 
 // add keeps the grants of an unlocked request for the next Lock call, and sets the timer that
 // releases them if no call arrives (R51).
 func (lc *lockCache) add(r *request) {
 	lc.table.setState(r, requestCached)
-	r.cachedUntil = lc.now.Add(cmp.Or(lc.cfg.Limits.CacheTime, lc.timing.cache))
-	lc.timers.set(r, r.cachedUntil)
+	r.cachedUntil = lc.env.now.Add(cmp.Or(lc.env.cfg.Limits.CacheTime, lc.env.timing.cache))
+	lc.env.timers.set(r, r.cachedUntil)
 }
 
 // advanceCached gives a cached lock to a new caller, or releases the lock when its time is up (R51).
@@ -63,13 +63,13 @@ func (lc *lockCache) add(r *request) {
 func (rq *requester) advanceCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
-		if d := rq.validity.deadlines(r); d.until > rq.now && !r.local.queue[0].longHold {
+		if d := rq.validity.deadlines(r); d.until > rq.env.now && !r.local.queue[0].longHold {
 			r.reused = true
 			rq.hold(r, d)
 		} else {
 			rq.endRequest(r)
 		}
-	case rq.now >= r.cachedUntil:
+	case rq.env.now >= r.cachedUntil:
 		if !r.reused {
 			delete(rq.cache.streaks, streakKey(r.local.name))
 		}

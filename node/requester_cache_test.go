@@ -60,8 +60,8 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 	for range 3 {
 		call := c.lock("a", lockL)
 		token := c.token("a", call, 2*c.delay)
-		if c.unlock("a", call); token <= last || c.nodes["a"].cached != 1 {
-			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].cached)
+		if c.unlock("a", call); token <= last || c.nodes["a"].requester.table.cached != 1 {
+			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].requester.table.cached)
 		}
 		last = token
 	}
@@ -69,7 +69,7 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 
 func TestR51_GrantsMustStillCount(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
+	s.n.requester.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	s.none(s.take(), "b", MsgRelease)
 	s.sessions["b"] = 2
@@ -96,8 +96,8 @@ func TestR51_Limits(t *testing.T) {
 	for i := range 70 {
 		c.take("a", fmt.Sprint("often", i), 8, CallOptions{})
 	}
-	if n := c.nodes["a"]; n.cached != 64 || len(n.cache.streaks) > 1024 {
-		t.Errorf("%d locks kept and %d counted, want 64 and at most 1024", n.cached, len(n.cache.streaks))
+	if n := c.nodes["a"]; n.requester.table.cached != 64 || len(n.requester.cache.streaks) > 1024 {
+		t.Errorf("%d locks kept and %d counted, want 64 and at most 1024", n.requester.table.cached, len(n.requester.cache.streaks))
 	}
 }
 
@@ -122,7 +122,7 @@ func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
 	c.run(oneT)
 	for _, name := range c.names {
 		want := 9
-		if c.nodes[name].isVoter {
+		if c.nodes[name].env.isVoter {
 			want = 6
 		}
 		if got := c.take(name, lockL, 1, CallOptions{}); got != want {
@@ -156,7 +156,7 @@ func TestR52_CachedLockIsReleasedToAContender(t *testing.T) {
 func TestR52_AnySignOfContentionEndsCaching(t *testing.T) {
 	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
 		s := newHolder(t)
-		s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
+		s.n.requester.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 		s.n.Unlock(s.now, 1)
 		s.take()
 		out := s.answer("a", Message{Type: word, Lock: lockL, ID: s.id(), Number: 11})
@@ -184,7 +184,7 @@ func TestR52_StreakRestarts(t *testing.T) {
 // to lose, so it stays.
 func TestR51_CachedLockSurvivesAWallClockJump(t *testing.T) {
 	s := newHolder(t)
-	s.n.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
+	s.n.requester.cache.streaks[streakKey(lockL)] = DefaultLimits().CacheAfter
 	s.n.Unlock(s.now, 1)
 	for _, name := range letters(3) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Wall: Timestamp(100 * oneT)})

@@ -29,7 +29,7 @@ func TestR25_AtMostEightHandoffsOnceOthersWait(t *testing.T) {
 				t.Fatalf("%v: want handoff %d to call %d, got %v", which, call-20, call+1, shows(out))
 			}
 		}
-		first, time := s.id(), s.n.locals[lockL].req.time
+		first, time := s.id(), s.n.requester.table.locals[lockL].req.time
 		out := unlock(29)
 		if m := s.one(out, "a", MsgRelease); m.ID != first || s.acquired(30) {
 			t.Errorf("%v: want Release after 8 handoffs, got %v", which, shows(out))
@@ -129,7 +129,7 @@ func TestR26_TryLockTakesTwoRoundTripsAtMost(t *testing.T) {
 	if failure, ok := s.failed(1); !ok || failure != FailNoQuorum {
 		t.Errorf("want the call failed for want of a quorum, got %v, %v", failure, ok)
 	}
-	if len(s.n.requests) != 0 {
+	if len(s.n.requester.table.requests) != 0 {
 		t.Error("want the request given up")
 	}
 }

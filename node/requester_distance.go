@@ -43,19 +43,19 @@ const minSaving = 5 * Millisecond
 
 // withoutFar returns the members in up that are not clearly farther than the nearest quorum of the
 // tree (R64).
-func (sh *shared) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
-	if sh.maxDistance(up) <= minSaving || !tree.Contains(up) {
+func (env *environment) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
+	if env.maxDistance(up) <= minSaving || !tree.Contains(up) {
 		return up
 	}
 	// Bottleneck maximizes the lowest value in a quorum, so the distances are negated.
-	for i := range sh.weights {
-		sh.weights[i] = -int64(forever)
+	for i := range env.weights {
+		env.weights[i] = -int64(forever)
 		if up.Has(i) {
-			sh.weights[i] = -int64(sh.peers[i].distance.trip)
+			env.weights[i] = -int64(env.peers[i].distance.trip)
 		}
 	}
-	nearest := Duration(-tree.Bottleneck(sh.weights))
-	return up.Filter(func(i int) bool { return sh.peers[i].distance.trip <= nearest+max(nearest/16, minSaving) })
+	nearest := Duration(-tree.Bottleneck(env.weights))
+	return up.Filter(func(i int) bool { return env.peers[i].distance.trip <= nearest+max(nearest/16, minSaving) })
 }
 
 // nearestFirst returns the numbers of all members, ordered by distance. The result is valid until

@@ -138,7 +138,7 @@ func TestR65_ContendedRequestIsRepeatedAsAHolder(t *testing.T) {
 func TestR26_TryLockAllowsForTheFarthestMember(t *testing.T) {
 	s := newDistantClient(t, 10, 180, 15)
 	s.lock(1, CallOptions{Try: true})
-	if got, want := s.n.callers.byID[1].tryUntil.Sub(s.now), 360*Millisecond+MaxPace/24; got != want {
+	if got, want := s.n.requester.callers.byID[1].tryUntil.Sub(s.now), 360*Millisecond+MaxPace/24; got != want {
 		t.Errorf("the TryLock may take %d ns, want %d", got, want)
 	}
 }

@@ -22,7 +22,7 @@ func holdOneMore(s *solo, call CallID) (toC []Message) {
 	s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
 	toC = to(s.take(), "c", MsgRequest)
 	for _, name := range []string{"a", "b"} {
-		out := s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call)})
+		out := s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.requester.table.locals[lock].req.id, Number: uint64(call)})
 		toC = append(toC, to(out, "c", MsgRequest)...)
 	}
 	return toC
@@ -61,7 +61,7 @@ func TestR55_BacklogIsBounded(t *testing.T) {
 		holdOneMore(s, call)
 		s.n.Unlock(s.now, call)
 	}
-	if got := len(s.n.peer("c").window.backlog); got == 0 || got > 2*calls {
+	if got := len(s.n.env.peer("c").window.backlog); got == 0 || got > 2*calls {
 		t.Errorf("the backlog has %d entries, want 1 to %d", got, 2*calls)
 	}
 }
@@ -82,13 +82,13 @@ func TestR55_WindowRecoversFromLostRequestsWhileOthersAreAnswered(t *testing.T) 
 func TestR55_WindowGrowsWithTheShortestRoundTrip(t *testing.T) {
 	for trip, want := range map[Duration]int{Millisecond: 64, 100 * Millisecond: 100, 300 * Millisecond: 256} {
 		s := newClient(t, 3, nil)
-		s.n.peer("c").window = window{} // Discard the round trip of the first KeepAlive.
+		s.n.env.peer("c").window = window{} // Discard the round trip of the first KeepAlive.
 		for _, sample := range []Duration{trip, 2 * trip} {
 			sent := s.now + 1
 			s.now = sent.Add(sample)
 			s.answer("c", Message{Type: MsgKeepAliveAck, Echo: sent})
 		}
-		if got := s.n.peer("c").window.size(); got != want {
+		if got := s.n.env.peer("c").window.size(); got != want {
 			t.Errorf("the window for a round trip of %v has size %d, want %d", trip, got, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestR55_RoomInTheWindowGoesToHeldLocksBeforeWaiters(t *testing.T) {
 		t.Fatalf("%d Requests went to c after its answer, want %d", len(sent), minWindow)
 	}
 	for _, m := range sent {
-		if s.n.locals[m.Lock].req.state != requestHolding {
+		if s.n.requester.table.locals[m.Lock].req.state != requestHolding {
 			t.Fatalf("the Request of the waiter for %s overtook the Requests of the held locks", m.Lock)
 		}
 	}

@@ -7,7 +7,7 @@ import "github.com/treequorum/dmutex/quorum"
 // no tree quorum is up, KeepAlives also ask the members to switch to the fallback in which any
 // majority can grant a lock (R33).
 type heartbeat struct {
-	*shared
+	env      *environment
 	table    *requestTable
 	validity *validity
 
@@ -19,37 +19,37 @@ type heartbeat struct {
 	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
 }
 
-// startRequester sends the first KeepAlive to every member and schedules the next ones.
-func (rq *requester) startRequester() {
-	rq.stayAwake()
+// start sends the first KeepAlive to every member and schedules the next ones.
+func (rq *requester) start() {
+	rq.env.stayAwake()
 	rq.heartbeat.sendKeepAlives()
-	rq.timers.set(&rq.peerTimer, rq.now.Add(rq.pacedTiming.keepAliveIdle))
+	rq.env.timers.set(&rq.env.peerTimer, rq.env.now.Add(rq.env.pacedTiming.keepAliveIdle))
 }
 
 // checkPeers sends the KeepAlives that are due and detects members whose replies are overdue.
 func (rq *requester) checkPeers() {
-	if !rq.stopped && rq.isReplaced() {
+	if !rq.env.stopped && rq.isReplaced() {
 		rq.stopReplaced()
 	}
 	every := rq.heartbeat.interval()
-	if rq.now >= rq.heartbeat.lastKeepAlive.Add(every) {
+	if rq.env.now >= rq.heartbeat.lastKeepAlive.Add(every) {
 		rq.heartbeat.sendOrSkipKeepAlives() // R71
 	}
 	// The timer also drives the retries for values and for the membership, which follow the pace.
-	next := min(rq.heartbeat.lastKeepAlive.Add(every), rq.now.Add(rq.heartbeat.intervalFor(&rq.pacedTiming)))
-	for i := range rq.peers {
-		p := &rq.peers[i]
-		if p.mismatch && rq.now >= p.mismatchAt.Add(2*rq.timing.ttl) {
+	next := min(rq.heartbeat.lastKeepAlive.Add(every), rq.env.now.Add(rq.heartbeat.intervalFor(&rq.env.pacedTiming)))
+	for i := range rq.env.peers {
+		p := &rq.env.peers[i]
+		if p.mismatch && rq.env.now >= p.mismatchAt.Add(2*rq.env.timing.ttl) {
 			// The member has refused nothing for two lease TTLs, so its settings no longer conflict
 			// with this node's, or it is down.
-			rq.setMismatch(p, false)
+			rq.env.setMismatch(p, false)
 		}
 		if p.awaitingSince != 0 && !p.failed {
-			next = min(next, rq.checkReplyTimeout(p))
+			next = min(next, rq.env.checkReplyTimeout(p))
 		}
-		rq.updateUp(p)
+		rq.env.updateUp(p)
 	}
-	rq.timers.setEarlier(&rq.peerTimer, next)
+	rq.env.timers.setEarlier(&rq.env.peerTimer, next)
 }
 
 // interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72).
@@ -58,7 +58,7 @@ func (rq *requester) checkPeers() {
 func (hb *heartbeat) interval() Duration {
 	tm := hb.table.shortestTiming()
 	if tm.ttl > tm.pace && hb.awaitsMembers() {
-		tm = &hb.pacedTiming
+		tm = &hb.env.pacedTiming
 	}
 	return hb.intervalFor(tm)
 }
@@ -67,15 +67,15 @@ func (hb *heartbeat) interval() Duration {
 // requests need that, because they wait for members whose failure only a KeepAlive reveals.
 func (hb *heartbeat) followPace() {
 	hb.wake()
-	hb.pacedUntil = hb.now.Add(hb.timing.pace)
-	hb.timers.setEarlier(&hb.peerTimer, max(hb.now, hb.lastKeepAlive.Add(hb.interval())))
+	hb.pacedUntil = hb.env.now.Add(hb.env.timing.pace)
+	hb.env.timers.setEarlier(&hb.env.peerTimer, max(hb.env.now, hb.lastKeepAlive.Add(hb.interval())))
 }
 
 // awaitRemainingGrants makes KeepAlives follow the pace while a contended request has some of its
 // grants (R53). A member that has queued the request owes no reply, so only a KeepAlive reveals its
 // death.
 func (hb *heartbeat) awaitRemainingGrants(r *request) {
-	if hb.timing.ttl > hb.timing.pace && r.contended() && !hb.validity.validGrants(r, hb.now).Empty() {
+	if hb.env.timing.ttl > hb.env.timing.pace && r.contended() && !hb.validity.validGrants(r, hb.env.now).Empty() {
 		hb.followPace()
 	}
 }
@@ -83,7 +83,7 @@ func (hb *heartbeat) awaitRemainingGrants(r *request) {
 // awaitsMembers reports whether followPace is in effect, a request lacks a tree quorum, or this
 // node lacks any quorum.
 func (hb *heartbeat) awaitsMembers() bool {
-	return hb.now < hb.pacedUntil || hb.votesWanted > 0 || !hb.hasQuorum(hb.upSet())
+	return hb.env.now < hb.pacedUntil || hb.votesWanted > 0 || !hb.env.hasQuorum(hb.env.upSet())
 }
 
 // intervalFor returns the time between KeepAlives under one TTL. It is shorter while this node
@@ -93,7 +93,7 @@ func (hb *heartbeat) intervalFor(tm *timing) Duration {
 	switch {
 	case hb.table.holding > 0:
 		return tm.keepAliveHolding
-	case hb.table.standbys < len(hb.table.requests), hb.now < hb.activeUntil: // R53
+	case hb.table.standbys < len(hb.table.requests), hb.env.now < hb.activeUntil: // R53
 		return hb.waitingInterval(tm)
 	}
 	return tm.keepAliveIdle
@@ -103,7 +103,7 @@ func (hb *heartbeat) intervalFor(tm *timing) Duration {
 // (R53). The next reply must arrive before a vote expires. Otherwise a lease could begin and expire
 // before its caller is notified, and the same could happen to every later request.
 func (hb *heartbeat) waitingInterval(tm *timing) Duration {
-	replyTimeout := tm.replyTimeoutFor(hb.maxRoundTrip(hb.upSet()))
+	replyTimeout := tm.replyTimeoutFor(hb.env.maxRoundTrip(hb.env.upSet()))
 	if tm.keepAliveWaiting+replyTimeout > tm.treeVoteValidity {
 		return tm.keepAliveHolding
 	}
@@ -112,47 +112,47 @@ func (hb *heartbeat) waitingInterval(tm *timing) Duration {
 
 // sendKeepAlives sends a KeepAlive to every member, which renews all grants of this node.
 func (hb *heartbeat) sendKeepAlives() {
-	hb.lastKeepAlive = hb.now
-	hb.endRest()
-	if !hb.isRunning() { // A KeepAlive after Goodbye would register this node again (R15).
+	hb.lastKeepAlive = hb.env.now
+	hb.env.endRest()
+	if !hb.env.isRunning() { // A KeepAlive after Goodbye would register this node again (R15).
 		return
 	}
 	hb.askedMajority = hb.needsMajority()
-	for i := range hb.peers {
-		hb.sendKeepAlive(&hb.peers[i])
+	for i := range hb.env.peers {
+		hb.sendKeepAlive(&hb.env.peers[i])
 	}
 }
 
 // sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
 // TTL gets a probe instead, which asks for a reply but renews nothing (R22).
 func (hb *heartbeat) sendKeepAlive(p *peer) {
-	if hb.suspected(p) {
-		hb.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: hb.now})
+	if hb.env.suspected(p) {
+		hb.env.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: hb.env.now})
 	}
-	hb.sendToMember(p, &Message{
+	hb.env.sendToMember(p, &Message{
 		Type:         MsgKeepAlive,
 		Echo:         p.lastAckSent,
 		NeedMajority: hb.askedMajority,
 		Requests:     uint32(p.requests),
-		Overloaded:   hb.overload.own,
+		Overloaded:   hb.env.overload.own,
 	})
 }
 
 // keepAliveSoon schedules KeepAlives for the end of the current step.
 func (hb *heartbeat) keepAliveSoon() {
-	hb.stayAwake()
-	hb.lastKeepAlive = hb.now.Add(-hb.timing.keepAliveIdle)
-	hb.timers.setEarlier(&hb.peerTimer, hb.now)
+	hb.env.stayAwake()
+	hb.lastKeepAlive = hb.env.now.Add(-hb.env.timing.keepAliveIdle)
+	hb.env.timers.setEarlier(&hb.env.peerTimer, hb.env.now)
 }
 
 // handleProbeReply resumes KeepAlives to a member that had been silent for a lease TTL and has now
 // answered a probe. The reply proves that the link works in both directions again (R22).
 func (hb *heartbeat) handleProbeReply(p *peer) {
-	if hb.suspected(p) && hb.isRunning() {
-		p.lastReply = hb.now
+	if hb.env.suspected(p) && hb.env.isRunning() {
+		p.lastReply = hb.env.now
 		p.awaitingSince = 0
 		p.failed = false
-		hb.updateUp(p)
+		hb.env.updateUp(p)
 		hb.sendKeepAlive(p)
 	}
 }
@@ -167,18 +167,18 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 // A holder also asks if its lease depends on the fallback although a tree quorum is up. Another
 // node has requested those votes, and that node may stop requesting them at any time.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
-	if r.ttl != 0 && !hb.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
-		up = hb.upSet()
+	if r.ttl != 0 && !hb.env.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
+		up = hb.env.upSet()
 	}
-	linger := hb.timingOf(r).majorityLinger
+	linger := hb.env.timingOf(r).majorityLinger
 	switch {
-	case !hb.treeOf(r, hb.latest()).Contains(hb.latest().ranks(up)):
-		r.treeLostAt = hb.now
-		hb.lingerUntil = max(hb.lingerUntil, hb.now.Add(linger))
+	case !hb.env.treeOf(r, hb.env.latest()).Contains(hb.env.latest().ranks(up)):
+		r.treeLostAt = hb.env.now
+		hb.lingerUntil = max(hb.lingerUntil, hb.env.now.Add(linger))
 		hb.requestVotes(r)
 	case !r.wantsVotes && !r.byMajority:
 	case r.state != requestHolding:
-		if hb.now >= r.treeLostAt.Add(linger) {
+		if hb.env.now >= r.treeLostAt.Add(linger) {
 			hb.endVoteRequest(r)
 		}
 	case hb.validity.holdsByTree(r, up):
@@ -201,7 +201,7 @@ func (hb *heartbeat) requestVotes(r *request) {
 	if !hb.askedMajority {
 		hb.sendKeepAlives()
 	}
-	hb.timers.setEarlier(&hb.peerTimer, hb.lastKeepAlive.Add(hb.interval()))
+	hb.env.timers.setEarlier(&hb.env.peerTimer, hb.lastKeepAlive.Add(hb.interval()))
 }
 
 // endVoteRequest records that a request no longer needs the fallback in which any majority of
@@ -219,7 +219,7 @@ func (hb *heartbeat) needsMajority() bool {
 	if hb.votesWanted > 0 {
 		return true
 	}
-	return hb.now < hb.lingerUntil && hb.table.holding == 0
+	return hb.env.now < hb.lingerUntil && hb.table.holding == 0
 }
 
 // handleKeepAliveAck records a member's wall clock and its highest fencing token. It also records
@@ -227,18 +227,18 @@ func (hb *heartbeat) needsMajority() bool {
 // process under this node's name.
 func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.unreachableAt = m.UnreachableAt
-	rq.noteCondition(p, m)
+	rq.env.noteCondition(p, m)
 	p.lastAckSent = m.Sent
 	p.highestToken = m.HighWater // This also corrects a wrong value from an earlier reply.
 	// Until its directory ID is written, a node cannot be told apart from another one with its name.
-	p.reportsRival = m.Rival.Compare(rq.inc) > 0 && m.Echo > rq.disk.anonymousUntil
+	p.reportsRival = m.Rival.Compare(rq.env.inc) > 0 && m.Echo > rq.env.disk.anonymousUntil
 	rq.readWallClock(p, m)
 	if p.refusesTokens && m.AcceptsTokens {
 		p.refusesTokens = false
-		rq.reexamine = true
+		rq.env.reexamine = true
 	}
 	if p.reportsRival {
-		rq.timers.setEarlier(&rq.peerTimer, rq.now)
+		rq.env.timers.setEarlier(&rq.env.peerTimer, rq.env.now)
 	}
 	rq.extendShortGrants(p, m)
 	rq.callers.scheduleUnnotified()
@@ -249,12 +249,12 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 // there is no second one.
 func (rq *requester) isReplaced() bool {
 	reports := 0
-	others := len(rq.peers)
-	if rq.self >= 0 {
+	others := len(rq.env.peers)
+	if rq.env.self >= 0 {
 		others--
 	}
-	for i := range rq.peers {
-		if rq.peers[i].reportsRival {
+	for i := range rq.env.peers {
+		if rq.env.peers[i].reportsRival {
 			reports++
 		}
 	}
@@ -263,10 +263,10 @@ func (rq *requester) isReplaced() bool {
 
 // stopReplaced ends all calls and silences the node.
 func (rq *requester) stopReplaced() {
-	rq.stopped = true
+	rq.env.stopped = true
 	// The lock holders on this node may keep working until their lease deadlines, so the grants
 	// must not be released.
 	rq.abandonGrants(func(*caller) bool { return true })
 	rq.endAll(FailClosed, LossReplaced)
-	rq.emit(Event{Type: EventReplaced})
+	rq.env.emit(Event{Type: EventReplaced})
 }

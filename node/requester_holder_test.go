@@ -162,23 +162,23 @@ func TestR20_LongHoldIsReportedOnceItIsStable(t *testing.T) {
 // notified only when the lease can last until those members have replied.
 func TestR19_ReportedLeaseLastsForARoundTrip(t *testing.T) {
 	s := newClient(t, 7, nil)
-	s.waitWith(oneT, s.n.cfg.Members...)
+	s.waitWith(oneT, s.n.env.cfg.Members...)
 	// This is just before the next KeepAlive.
-	s.now = s.n.heartbeat.lastKeepAlive.Add(s.n.timing.keepAliveIdle - 1)
-	for i := range s.n.peers {
-		s.n.peers[i].roundTrip = oneT / 10
+	s.now = s.n.requester.heartbeat.lastKeepAlive.Add(s.n.env.timing.keepAliveIdle - 1)
+	for i := range s.n.env.peers {
+		s.n.env.peers[i].roundTrip = oneT / 10
 	}
 	s.lock(1, CallOptions{})
-	near := s.n.locals[lockL].req.contacted
+	near := s.n.requester.table.locals[lockL].req.contacted
 	for i := range near.All() {
-		s.grant(s.n.peers[i].name, uint64(i+1))
+		s.grant(s.n.env.peers[i].name, uint64(i+1))
 	}
-	if until := s.n.validity.deadlines(s.n.locals[lockL].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
+	if until := s.n.requester.validity.deadlines(s.n.requester.table.locals[lockL].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
 		t.Fatalf("told %v with %v ns left; want it not told, and votes that are over within a round trip", s.acquired(1), until.Sub(s.now))
 	}
 	s.wait(oneT / 25)
-	for i := range s.n.locals[lockL].req.contacted.Minus(near).All() {
-		s.grant(s.n.peers[i].name, 1)
+	for i := range s.n.requester.table.locals[lockL].req.contacted.Minus(near).All() {
+		s.grant(s.n.env.peers[i].name, 1)
 		break
 	}
 	if !s.acquired(1) || s.lost(1) {
@@ -189,9 +189,9 @@ func TestR19_ReportedLeaseLastsForARoundTrip(t *testing.T) {
 // Another waiter may have the grant that must replace the vote, so one round trip is not enough.
 func TestR19_ContendedLeaseIsNotReportedOnALastVote(t *testing.T) {
 	s := newClient(t, 7, nil)
-	s.waitWith(oneT, s.n.cfg.Members...)
+	s.waitWith(oneT, s.n.env.cfg.Members...)
 	s.lock(1, CallOptions{})
-	r := s.n.locals[lockL].req
+	r := s.n.requester.table.locals[lockL].req
 	path := r.contacted
 	for _, name := range letters(7) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now, Vote: VoteTree})
@@ -200,15 +200,15 @@ func TestR19_ContendedLeaseIsNotReportedOnALastVote(t *testing.T) {
 	for _, name := range letters(7) {
 		s.votes[name] = VoteNone
 	}
-	s.waitWith(s.n.timing.treeVoteValidity-oneT/7, s.n.cfg.Members...)
+	s.waitWith(s.n.env.timing.treeVoteValidity-oneT/7, s.n.env.cfg.Members...)
 	for i := range path.All() {
-		s.grant(s.n.peers[i].name, 1)
+		s.grant(s.n.env.peers[i].name, 1)
 	}
 	if r.state != requestHolding || s.acquired(1) {
 		t.Fatalf("state %v, notified %v; want a holding request whose caller still waits", r.state, s.acquired(1))
 	}
 	for i := range quorum.All(7).Minus(path).All() {
-		s.grant(s.n.peers[i].name, 1)
+		s.grant(s.n.env.peers[i].name, 1)
 	}
 	if !s.acquired(1) {
 		t.Error("want that the caller acquires the lock once grants have replaced the votes")
@@ -246,7 +246,7 @@ func holdUntilLateAnswer(t *testing.T) (*solo, Instant) {
 	if !held {
 		t.Fatal("the client did not acquire the lock")
 	}
-	s.wait(s.n.timing.staleAfter)
+	s.wait(s.n.env.timing.staleAfter)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: 1})
 	return s, deadline
 }

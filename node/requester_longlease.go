@@ -41,7 +41,7 @@ type Announcement struct {
 // [OutcomeReleased]. The texts must be printable and within their limits. Explain does nothing if
 // the call holds no lease.
 func (n *Core) Explain(call CallID, outcome Outcome) {
-	if c := n.callers.lease(call); c != nil {
+	if c := n.requester.callers.lease(call); c != nil {
 		c.outcome = outcome
 	}
 }
@@ -66,6 +66,6 @@ func (r *request) updateAnnouncement(now Instant) {
 func (rq *requester) needsRequest(r *request, i int) bool {
 	pr := &r.progress[i]
 	// A member that has restarted learns of the lease with its next grant.
-	unconfirmed := r.announcement.Long && pr.confirmed != r.announcement && pr.inc == rq.peers[i].inc
-	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.now || rq.reclaimedVersion(r, i) != 0
+	unconfirmed := r.announcement.Long && pr.confirmed != r.announcement && pr.inc == rq.env.peers[i].inc
+	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.env.now || rq.reclaimedVersion(r, i) != 0
 }

@@ -33,7 +33,7 @@ func (rt *requestTable) schedulePaced(r *request) {
 	default:
 		r.postponed = true
 		p.backlog = append(p.backlog, r)
-		rt.timers.setEarlier(p, p.intervalEnd)
+		rt.env.timers.setEarlier(p, p.intervalEnd)
 	}
 }
 
@@ -47,8 +47,8 @@ func (rt *requestTable) scheduleAllPaced() {
 // and counts that request.
 func (rt *requestTable) takeFromBatch() bool {
 	p := &rt.pacer
-	if rt.now >= p.intervalEnd {
-		p.intervalEnd = rt.now.Add(rt.timing.pacing)
+	if rt.env.now >= p.intervalEnd {
+		p.intervalEnd = rt.env.now.Add(rt.env.timing.pacing)
 		p.used = 0
 	}
 	p.used++
@@ -61,7 +61,7 @@ func (rt *requestTable) scheduleNextBatch() {
 	p := &rt.pacer
 	for p.continuesPass(len(rt.requests)) || len(p.backlog) > 0 {
 		if !rt.takeFromBatch() {
-			rt.timers.setEarlier(p, p.intervalEnd)
+			rt.env.timers.setEarlier(p, p.intervalEnd)
 			return
 		}
 		passIsNext := len(p.backlog) == 0 || p.used%2 == 0

@@ -13,7 +13,7 @@ func holdAtAll(t *testing.T, locks int) *solo {
 	for call := CallID(1); call <= CallID(locks); call++ {
 		holdOneMore(s, call)
 		lock := unrotated(call, 3)
-		s.answer("c", Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call)})
+		s.answer("c", Message{Type: MsgGrant, Lock: lock, ID: s.n.requester.table.locals[lock].req.id, Number: uint64(call)})
 	}
 	return s
 }
@@ -23,7 +23,7 @@ func TestR56_HeldLocksAreReexaminedInBatches(t *testing.T) {
 	s.waitWith(oneT/16, "a", "b", "c")
 	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "c"})
 	for _, want := range []int{batchSize + 10, 10, 0} {
-		if got := s.n.pacer.unvisited; got != want {
+		if got := s.n.requester.table.pacer.unvisited; got != want {
 			t.Fatalf("%d locks are postponed, want %d", got, want)
 		}
 		s.now = s.now.Add(oneT / 512)
@@ -39,12 +39,12 @@ func TestR56_RenewalWakesUnnotifiedCallersInBatches(t *testing.T) {
 		lock := unrotated(call, 3)
 		s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
 		for _, name := range letters(3) {
-			s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call), Echo: old})
+			s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.requester.table.locals[lock].req.id, Number: uint64(call), Echo: old})
 		}
 	}
 	s.wait(oneT / 64)
-	if s.ack("a"); len(s.n.pacer.backlog) != 10 {
-		t.Errorf("%d locks are postponed, want 10", len(s.n.pacer.backlog))
+	if s.ack("a"); len(s.n.requester.table.pacer.backlog) != 10 {
+		t.Errorf("%d locks are postponed, want 10", len(s.n.requester.table.pacer.backlog))
 	}
 }
 
@@ -55,26 +55,26 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	deadline, _ := s.n.Deadline(s.now, locks)
 	s.now = deadline - 1
 	s.n.Tick(s.now)
-	s.n.reexamine = true
+	s.n.env.reexamine = true
 	s.n.Tick(s.now)
-	if s.n.pacer.unvisited == 0 {
+	if s.n.requester.table.pacer.unvisited == 0 {
 		t.Fatal("no lock is postponed")
 	}
-	for _, r := range s.n.requests { // A request whose timer has fired has no timer while it is postponed.
-		s.n.timers.stop(r)
+	for _, r := range s.n.requester.table.requests { // A request whose timer has fired has no timer while it is postponed.
+		s.n.env.timers.stop(r)
 	}
 	if got := s.n.NextTick(); got != deadline {
 		t.Fatalf("the node wakes at %d, want the deadline %d", got, deadline)
 	}
 	s.n.Tick(deadline)
-	if got := s.n.stats.Lost; got != locks {
+	if got := s.n.env.stats.Lost; got != locks {
 		t.Errorf("%d locks are lost at the deadline, want %d", got, locks)
 	}
 	if got := len(to(s.take(), "a", MsgRelease)); got > batchSize {
 		t.Errorf("%d Releases are sent to one member at once, want at most %d", got, batchSize)
 	}
 	s.wait(oneT / 64)
-	if len(s.n.requests) > 0 {
-		t.Errorf("%d lost locks are not released", len(s.n.requests))
+	if len(s.n.requester.table.requests) > 0 {
+		t.Errorf("%d lost locks are not released", len(s.n.requester.table.requests))
 	}
 }

@@ -24,7 +24,9 @@ func (l *localLock) promotion() Timestamp {
 // promoteCaller promotes the first caller on a host that waits for l, and reports whether there is
 // one. The argument at is the time of the operator's request.
 func (rq *requester) promoteCaller(l *localLock, host string, at Timestamp) bool {
-	i := slices.IndexFunc(l.queue, func(c *caller) bool { return !c.try && cmp.Or(c.info.host, rq.cfg.Name) == host })
+	i := slices.IndexFunc(l.queue, func(c *caller) bool {
+		return !c.try && cmp.Or(c.info.host, rq.env.cfg.Name) == host
+	})
 	if i < 0 {
 		return false
 	}
@@ -33,7 +35,7 @@ func (rq *requester) promoteCaller(l *localLock, host string, at Timestamp) bool
 	if l.req.state != requestHolding {
 		rq.followPromotion(l.req)
 	}
-	rq.schedule(l.req)
+	rq.table.schedule(l.req)
 	return true
 }
 
@@ -47,8 +49,8 @@ func (rq *requester) followPromotion(r *request) {
 			r.progress[i].ahead = 0 // The members must report the new place.
 		}
 	case r.time < promotion: // The promoted caller has left, and the other callers return to their own place.
-		r.time = cmp.Or(promotion, r.usualTime, rq.nextTimestamp(rq.now))
-		rq.withdraw(r)
+		r.time = cmp.Or(promotion, r.usualTime, rq.env.clock.nextTimestamp(rq.env.now))
+		rq.table.withdraw(r)
 	}
 }
 
@@ -56,12 +58,12 @@ func (rq *requester) followPromotion(r *request) {
 // the request or has no waiter ahead of it. It repeats the Request to the other members, because a
 // member reports a position only in reply to a Request.
 func (rq *requester) confirmFirst(r *request) bool {
-	up := rq.upSet()
-	first := rq.hasQuorum(up)
+	up := rq.env.upSet()
+	first := rq.env.hasQuorum(up)
 	for i := range up.All() {
 		pr := &r.progress[i]
 		next := pr.queued && pr.ahead == 1
-		if !next && rq.validity.grantExpiry(r, i) <= rq.now {
+		if !next && rq.validity.grantExpiry(r, i) <= rq.env.now {
 			first = false
 			pr.resend = true
 		}

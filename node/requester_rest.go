@@ -28,10 +28,10 @@ func (hb *heartbeat) sendOrSkipKeepAlives() {
 		hb.sendKeepAlives()
 		return
 	}
-	hb.idleRounds++
+	hb.env.rest.idleRounds++
 	// A resting client still sends one round in each cycle, so that it follows changes of the members.
-	cycle := uint64(max(1, hb.timing.rest/hb.timing.keepAliveIdle))
-	if hb.idleRounds%cycle == mix(hb.cfg.seed(), 0)%cycle {
+	cycle := uint64(max(1, hb.env.timing.rest/hb.env.timing.keepAliveIdle))
+	if hb.env.rest.idleRounds%cycle == mix(hb.env.cfg.seed(), 0)%cycle {
 		hb.sendKeepAlives()
 		return
 	}
@@ -42,62 +42,62 @@ func (hb *heartbeat) sendOrSkipKeepAlives() {
 // keeping (R71).
 func (hb *heartbeat) mayRest() bool {
 	switch {
-	case hb.membership.CanVote(), len(hb.table.requests) > 0, hb.askedMajority:
+	case hb.env.membership.CanVote(), len(hb.table.requests) > 0, hb.askedMajority:
 		return false
-	case hb.now < max(hb.activeUntil, hb.awakeUntil):
+	case hb.env.now < max(hb.activeUntil, hb.env.rest.awakeUntil):
 		return false
-	case !hb.latest().Committed(), hb.changing(), !hb.hasQuorum(hb.upSet()):
+	case !hb.env.latest().Committed(), hb.env.changing(), !hb.env.hasQuorum(hb.env.upSet()):
 		return false
 	}
-	return !slices.ContainsFunc(hb.peers, hb.isInTransition)
+	return !slices.ContainsFunc(hb.env.peers, hb.env.isInTransition)
 }
 
 // isInTransition reports whether a member is neither clearly up nor clearly down. Its state may
 // then change soon, or is known only as long as the member keeps reporting it.
-func (sh *shared) isInTransition(p peer) bool {
-	if sh.isUp(&p) {
+func (env *environment) isInTransition(p peer) bool {
+	if env.isUp(&p) {
 		return p.awaitingSince != 0
 	}
-	answers := !sh.suspected(&p) || p.mismatch || sh.now < p.reported.until
-	return answers || p.up || sh.now < p.upChangedAt.Add(sh.timing.activeLinger)
+	answers := !env.suspected(&p) || p.mismatch || env.now < p.reported.until
+	return answers || p.up || env.now < p.upChangedAt.Add(env.timing.activeLinger)
 }
 
 // skipKeepAlives skips one round. The members that are up count as if they had repeated their
 // latest replies, except that no grant or vote is renewed.
 func (hb *heartbeat) skipKeepAlives() {
-	hb.lastKeepAlive = hb.now
-	hb.resting = true
-	for i := range hb.peers {
-		p := &hb.peers[i]
+	hb.lastKeepAlive = hb.env.now
+	hb.env.rest.resting = true
+	for i := range hb.env.peers {
+		p := &hb.env.peers[i]
 		p.outdated = true
-		if !hb.isUp(p) {
+		if !hb.env.isUp(p) {
 			continue
 		}
-		p.lastReply = hb.now
-		p.reported.until = hb.now.Add(hb.timing.ttl)
-		if _, known := hb.wallClockOf(p); known {
-			p.wallAt = hb.now
+		p.lastReply = hb.env.now
+		p.reported.until = hb.env.now.Add(hb.env.timing.ttl)
+		if _, known := hb.env.wallClockOf(p); known {
+			p.wallAt = hb.env.now
 		}
 	}
 }
 
 // endRest prepares for a round of KeepAlives. A member may have restarted during a rest, so its
 // reply may have to wait for a new connection.
-func (sh *shared) endRest() {
-	if sh.resting {
-		sh.resting = false
-		sh.reconnectedBy = sh.now.Add(connectRoundTrips * sh.maxDistance(sh.upSet()))
+func (env *environment) endRest() {
+	if env.rest.resting {
+		env.rest.resting = false
+		env.rest.reconnectedBy = env.now.Add(connectRoundTrips * env.maxDistance(env.upSet()))
 	}
 }
 
 // wake ends a rest because the node has work (R71). It must precede the messages of that work, so
 // that the members' clocks and votes arrive no later than their replies.
 func (hb *heartbeat) wake() {
-	hb.stayAwake()
-	for i := range hb.peers {
-		hb.peers[i].forgetKeptClock()
+	hb.env.stayAwake()
+	for i := range hb.env.peers {
+		hb.env.peers[i].forgetKeptClock()
 	}
-	if hb.resting {
+	if hb.env.rest.resting {
 		hb.sendKeepAlives()
 	}
 }
@@ -111,18 +111,18 @@ func (p *peer) forgetKeptClock() {
 }
 
 // stayAwake prevents a rest for the next two lease TTLs.
-func (sh *shared) stayAwake() { sh.awakeUntil = sh.now.Add(sh.timing.activeLinger) }
+func (env *environment) stayAwake() { env.rest.awakeUntil = env.now.Add(env.timing.activeLinger) }
 
 // isOutdated reports whether this node rests, or has just woken and still expects the first reply
 // of some member. A suspected member needs two round trips for that reply (R22). Without a quorum,
 // the node waits for a lease TTL, because the members may have become slow during the rest.
-func (sh *shared) isOutdated() bool {
-	if !slices.ContainsFunc(sh.peers, func(p peer) bool { return p.outdated }) {
+func (env *environment) isOutdated() bool {
+	if !slices.ContainsFunc(env.peers, func(p peer) bool { return p.outdated }) {
 		return false
 	}
-	wait := sh.timing.ttl
-	if up := sh.upSet(); sh.hasQuorum(up) {
-		wait = 2 * sh.timing.replyTimeoutFor(sh.maxRoundTrip(up))
+	wait := env.timing.ttl
+	if up := env.upSet(); env.hasQuorum(up) {
+		wait = 2 * env.timing.replyTimeoutFor(env.maxRoundTrip(up))
 	}
-	return sh.resting || sh.now < sh.reconnectedBy.Add(wait)
+	return env.rest.resting || env.now < env.rest.reconnectedBy.Add(wait)
 }

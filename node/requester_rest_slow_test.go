@@ -69,7 +69,7 @@ func TestR71_TenThousandIdleClientsAreCheap(t *testing.T) {
 	}
 	for _, n := range all {
 		if !n.Status(now).HasQuorum {
-			t.Fatalf("%s has no quorum", n.cfg.Name)
+			t.Fatalf("%s has no quorum", n.env.cfg.Name)
 		}
 	}
 }

@@ -66,8 +66,8 @@ func TestR59_WaitersGetWhicheverSlotIsReleasedInOrder(t *testing.T) {
 	}
 	c.run(oneT / 50)
 	for name, n := range c.nodes {
-		if len(n.locks)+len(n.locals) > 0 {
-			t.Errorf("node %s still has the locks %q and the requests %q", name, sortedKeys(n.locks), sortedKeys(n.locals))
+		if len(n.member.locks)+len(n.requester.table.locals) > 0 {
+			t.Errorf("node %s still has the locks %q and the requests %q", name, sortedKeys(n.member.locks), sortedKeys(n.requester.table.locals))
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestR59_FreeSlotTakesOneRoundTrip(t *testing.T) {
 
 func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
 	c, calls := fullSemaphore(t, "c")
-	turn := c.nodes["c"].semaphores.waiting[calls[3].id].turn.local.req.id
+	turn := c.nodes["c"].requester.semaphores.waiting[calls[3].id].turn.local.req.id
 	c.nodes["c"].Act(c.clock("c"), 1, &Action{Kind: ActionForce, Lock: lockS, Node: "c", ID: turn, Lease: 0, Operator: "operator"})
 	c.collect("c")
 	c.unlock("b", calls[2].id)
@@ -126,7 +126,7 @@ func TestR59_CallEndsWithOneEvent(t *testing.T) {
 		c.events["c"] = nil
 		end(c.nodes["c"], c.clock("c"), calls[3].id)
 		c.collect("c")
-		if got := c.events["c"]; len(got) != 1 || got[0].Failure != want || got[0].Lock != lockS || len(c.nodes["c"].locals) > 0 {
+		if got := c.events["c"]; len(got) != 1 || got[0].Failure != want || got[0].Lock != lockS || len(c.nodes["c"].requester.table.locals) > 0 {
 			t.Errorf("got the events %+v, want one failure of S with the reason %q, and no request", got, want)
 		}
 	}
@@ -276,7 +276,7 @@ func TestR32_RequestsForSlotsAreLimited(t *testing.T) {
 		s.n.Lock(s.now, call+1, fmt.Sprint(call), CallOptions{Limit: 5})
 		// The first slot is taken, and the turn is free.
 		for _, reply := range []MessageType{MsgQueued, MsgGrant} {
-			waiting := s.n.semaphores.waiting[call+1]
+			waiting := s.n.requester.semaphores.waiting[call+1]
 			r := cmp.Or(waiting.turn, waiting.current()).local.req
 			name, id := r.local.name, r.id
 			for _, member := range []string{"a", "b"} {
@@ -319,7 +319,7 @@ func (c *cluster) askFirst(name string, slot, limit int) CallID {
 	if c.nodes[name] == nil {
 		c.start(name)
 	}
-	for int(mix(c.nodes[name].inc.Random, uint64(c.calls+1))%uint64(limit))+1 != slot {
+	for int(mix(c.nodes[name].env.inc.Random, uint64(c.calls+1))%uint64(limit))+1 != slot {
 		c.calls++
 	}
 	return c.askSlot(name, limit).id
@@ -384,10 +384,10 @@ func TestR50_WaitersOfASemaphoreKeepTheirOrderInARestart(t *testing.T) {
 	c, calls := fullSemaphore(t, "x", "c", "y", "c", "c")
 	c.run(2 * oneT)
 	last := calls[len(calls)-1].id
-	c.nodes["c"].semaphores.waiting[last].time++ // Messages advance the logical clock between calls.
-	began := c.nodes["c"].semaphores.waiting[last].time
+	c.nodes["c"].requester.semaphores.waiting[last].time++ // Messages advance the logical clock between calls.
+	began := c.nodes["c"].requester.semaphores.waiting[last].time
 	resumed := c.resume("c")
-	if got := resumed.semaphores.waiting[last].time; got != began {
+	if got := resumed.requester.semaphores.waiting[last].time; got != began {
 		t.Errorf("the last call has the timestamp %d, want %d", got, began)
 	}
 	for _, call := range calls {
@@ -412,7 +412,7 @@ func TestR59_TurnIsReleasedAtAMemberThatSeemsToBeDown(t *testing.T) {
 		c.collect("x")
 		c.end("x", calls[3].id)
 		c.run(oneT / 50)
-		if c.nodes["y"].locals[LockName{Lock: lockS, Role: RoleQueue}.Encode()].lease == nil {
+		if c.nodes["y"].requester.table.locals[LockName{Lock: lockS, Role: RoleQueue}.Encode()].lease == nil {
 			t.Errorf("while %s seems to be down, the next node does not get the turn", member)
 		}
 	}

@@ -11,7 +11,7 @@ package node
 // noteStandby makes a waiting request a standby once it has been contended for long enough (R53).
 // The node then stops the frequent KeepAlives that follow the end of an earlier request.
 func (rq *requester) noteStandby(r *request) {
-	if r.standby || !r.contended() || rq.now < r.contendedAt.Add(rq.timingOf(r).standbyAfter) {
+	if r.standby || !r.contended() || rq.env.now < r.contendedAt.Add(rq.env.timingOf(r).standbyAfter) {
 		return
 	}
 	r.standby = true
@@ -38,22 +38,22 @@ func (r *request) isQuiet() bool {
 // of KeepAlives. Each request has its own phase, which is a multiple of timing.alignment. A member
 // thus handles many retries in one wakeup, and a wakeup costs more than a message does.
 func (rq *requester) quietRetryAt(r *request, sent Instant) Instant {
-	tm := rq.timingOf(r)
+	tm := rq.env.timingOf(r)
 	step := uint64(tm.alignment)
 	steps := uint64(tm.quietRetry) / step
 	cycle := steps * step
-	phase := mix(rq.cfg.seed(), r.id.Counter) % steps * step
+	phase := mix(rq.env.cfg.seed(), r.id.Counter) % steps * step
 	// With the additional step, a small correction of the wall clock repeats no retry.
 	latest := sent.Add(Duration(cycle + step))
-	return latest - Instant((uint64(int64(latest)+rq.wallOffset)+phase)%cycle)
+	return latest - Instant((uint64(int64(latest)+rq.env.clock.wallOffset)+phase)%cycle)
 }
 
 // awaitsMajority reports whether a standby postpones a lease with the given deadline, because the
 // lease relies on votes that might expire before the remaining grants arrive (R53). The standby
 // would lose its place in that case (R23).
 func (rq *requester) awaitsMajority(r *request, until Instant) bool {
-	if !r.standby || until >= rq.now.Add(rq.timingOf(r).voteMargin) {
+	if !r.standby || until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
 		return false
 	}
-	return rq.validity.validGrants(r, rq.now).Len() < rq.latest().majority()
+	return rq.validity.validGrants(r, rq.env.now).Len() < rq.env.latest().majority()
 }

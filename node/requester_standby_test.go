@@ -50,7 +50,7 @@ func TestR53_StandbyCostsWhatAnIdleNodeDoes(t *testing.T) {
 		for _, opt := range []CallOptions{{}, {Token: true, LongHold: true}, {Shared: true}, {Limit: 1}} {
 			c, _ := standbyCluster(t, ttl, opt, "y")
 			c.run(4 * ttl)
-			tm := &c.nodes["y"].timing
+			tm := &c.nodes["y"].env.timing
 			times := map[Instant]bool{}
 			requests := 0
 			for _, m := range c.sent {
@@ -124,13 +124,13 @@ func TestR53_StandbyRenewsItsVotesIfGrantsAreMissing(t *testing.T) {
 		c, holder := queueUp(t, 7, 1)
 		c.run(2*oneT + phase*oneT/32)
 		n := c.nodes["w0"]
-		r := n.locals[lockL].req
-		path := n.namesOf(n.selectQuorum(r.tree, r.targets))
+		r := n.requester.table.locals[lockL].req
+		path := n.env.namesOf(n.env.selectQuorum(r.tree, r.targets))
 		c.filter = func(m *Message) verdict { return when(m.Type == MsgGrant && !slices.Contains(path, m.From), drop) }
 		c.reset()
 		c.unlock("a", holder)
 		c.run(2 * c.delay)
-		if r.state == requestHolding && n.validity.deadlines(r).until < r.heldSince.Add(n.timing.voteMargin) {
+		if r.state == requestHolding && n.requester.validity.deadlines(r).until < r.heldSince.Add(n.env.timing.voteMargin) {
 			t.Errorf("phase %d: the lease began with old votes", phase)
 		}
 		c.mustAcquireWithin("w0", holder+1, 2*c.delay)
@@ -179,7 +179,7 @@ func TestR53_PartitionedStandbyIsNotQuiet(t *testing.T) {
 		c.run(2 * oneT)
 		c.filter = losing(MsgKeepAliveAck, MsgQueued)
 		c.run(oneT / 3)
-		if got := c.nodes["w0"].heartbeat.interval(); got != oneT/8 {
+		if got := c.nodes["w0"].requester.heartbeat.interval(); got != oneT/8 {
 			t.Errorf("%d members: KeepAlives each %d ns, want T/8", members, got)
 		}
 	}
@@ -231,7 +231,7 @@ func TestR9_LongLeasesDoNotHideOtherShares(t *testing.T) {
 	}
 	c.run(LongLeaseAge + oneT)
 	c.holdWith("a", lockL, CallOptions{Shared: true})
-	newest := c.nodes["a"].counter
+	newest := c.nodes["a"].requester.table.counter
 	c.reset()
 	c.lock("c", lockL)
 	c.run(2 * c.delay)
@@ -268,7 +268,7 @@ func TestR21_NextWaiterLearnsOfADisconnectedOwner(t *testing.T) {
 	s.request("z", 1, 30)
 	s.n.Hint(s.now, Hint{HintDisconnected, "x"})
 	s.release("y", 1)
-	if m := s.one(s.wait(s.n.timing.retry), "z", MsgQueued); !m.OwnerDisconnected {
+	if m := s.one(s.wait(s.n.env.timing.retry), "z", MsgQueued); !m.OwnerDisconnected {
 		t.Errorf("%s does not report the disconnect", show(&m))
 	}
 }
@@ -287,7 +287,7 @@ func TestR53_StandbyTakesOverFromADeadHolder(t *testing.T) {
 			for _, name := range append(dead, "x") {
 				c.crash(name)
 			}
-			tm := &c.nodes["y"].timing
+			tm := &c.nodes["y"].env.timing
 			limit := withDrift(cmp.Or(ttl, tm.ttl), testDrift)
 			if len(dead) > 1 { // The members may have to change their votes first (R14).
 				limit = max(limit, tm.treeVoteGap+tm.keepAliveWaiting)

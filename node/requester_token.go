@@ -15,11 +15,11 @@ var ErrNoDirectory = errors.New("node: members without state directories issue n
 
 // membersHaveDirectories reports whether the members of the current configuration have state
 // directories. A standalone node has a fixed list even if it has a directory.
-func (sh *shared) membersHaveDirectories() bool {
-	if sh.cfg.Standalone {
-		return sh.disk.present
+func (env *environment) membersHaveDirectories() bool {
+	if env.cfg.Standalone {
+		return env.disk.present
 	}
-	return !sh.latest().Fixed()
+	return !env.latest().Fixed()
 }
 
 // committer obtains fencing tokens for leases (R27). It proposes a token above every token that
@@ -27,7 +27,7 @@ func (sh *shared) membersHaveDirectories() bool {
 // accepted it. The member's side is in member_highwater.go. requester_token_early.go can save that
 // round trip.
 type committer struct {
-	*shared
+	env      *environment
 	table    *requestTable
 	validity *validity
 }
@@ -57,7 +57,7 @@ func (tc *committer) requestToken(c *caller) {
 	l := c.local
 	switch {
 	case l.commit.done:
-		tc.emit(Event{Type: EventToken, Call: c.id, Lock: l.name, Token: l.commit.token})
+		tc.env.emit(Event{Type: EventToken, Call: c.id, Lock: l.name, Token: l.commit.token})
 	case !l.commit.active:
 		tc.propose(l.req, l.req.highestToken())
 		tc.table.schedule(l.req)
@@ -85,9 +85,9 @@ func (tc *committer) propose(r *request, mark uint64) {
 	mark = max(r.proposed, mark)
 	if mark >= MaxToken {
 		r.local.commit = tokenCommit{}
-		tc.emit(Event{
+		tc.env.emit(Event{
 			Type: EventDropped,
-			Peer: tc.cfg.Name,
+			Peer: tc.env.cfg.Name,
 			Text: "Commit for lock \"" + r.local.name +
 				"\": a member has accepted the highest possible fencing token",
 		})
@@ -120,7 +120,7 @@ func (tc *committer) advance(r *request) {
 func (tc *committer) deliver(r *request, token uint64) {
 	r.local.commit = tokenCommit{done: true, token: token}
 	r.early = 0
-	tc.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: token})
+	tc.env.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: token})
 }
 
 // sendCommits sends the proposal to a majority of members, and prefers those that grant the lock.
@@ -130,9 +130,9 @@ func (tc *committer) deliver(r *request, token uint64) {
 func (tc *committer) sendCommits(r *request) {
 	chosen := 0
 	for _, granting := range [2]bool{true, false} {
-		for _, i := range tc.nearestFirst() {
-			needed := tc.changing() || chosen < tc.latest().majority()
-			grants := tc.validity.grantExpiry(r, i) > tc.now
+		for _, i := range tc.env.nearestFirst() {
+			needed := tc.env.changing() || chosen < tc.env.latest().majority()
+			grants := tc.validity.grantExpiry(r, i) > tc.env.now
 			if needed && grants == granting && tc.canCommit(r, i) {
 				chosen++
 				tc.sendCommit(r, i)
@@ -155,31 +155,31 @@ func (tc *committer) needsGrants(r *request) bool {
 			able = able.With(i)
 		}
 	}
-	return !tc.includesGranters(r, tc.latest(), able)
+	return !tc.includesGranters(r, tc.env.latest(), able)
 }
 
 // canCommit reports whether it is worth sending a Commit to member i.
 func (tc *committer) canCommit(r *request, i int) bool {
-	p := &tc.peers[i]
+	p := &tc.env.peers[i]
 	c := &r.progress[i].commit
-	recentlyRefused := c.refusedAt != 0 && p.refusesTokens && tc.now < c.refusedAt.Add(tc.timing.retry)
-	return tc.isUp(p) && !p.inc.IsZero() && !recentlyRefused
+	recentlyRefused := c.refusedAt != 0 && p.refusesTokens && tc.env.now < c.refusedAt.Add(tc.env.timing.retry)
+	return tc.env.isUp(p) && !p.inc.IsZero() && !recentlyRefused
 }
 
 // sendCommit sends the proposal to member i, unless the member has accepted it or was sent it
 // recently.
 func (tc *committer) sendCommit(r *request, i int) {
-	p := &tc.peers[i]
+	p := &tc.env.peers[i]
 	c := &r.progress[i].commit
 	token := r.local.commit.token
-	recentlySent := c.sentToken == token && tc.now < c.sent.Add(tc.timingOf(r).holderRetry)
+	recentlySent := c.sentToken == token && tc.env.now < c.sent.Add(tc.env.timingOf(r).holderRetry)
 	if recentlySent || tc.accepted(r, i, p.named) {
 		return
 	}
-	c.sent = tc.now
+	c.sent = tc.env.now
 	c.sentToken = token
 	c.refusedAt = 0
-	tc.sendToMember(p, &Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
+	tc.env.sendToMember(p, &Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
 }
 
 // accepted reports whether member i has accepted the current proposal in a session that is still
@@ -189,14 +189,15 @@ func (tc *committer) sendCommit(r *request, i int) {
 func (tc *committer) accepted(r *request, i int, version uint64) bool {
 	c := &r.progress[i].commit
 	knew := c.version >= version
-	return c.accepted == r.local.commit.token && knew && tc.peers[i].validUntil(c.inc, c.session, version) > tc.now
+	valid := tc.env.peers[i].validUntil(c.inc, c.session, version) > tc.env.now
+	return c.accepted == r.local.commit.token && knew && valid
 }
 
 // isCommitted reports whether a majority of the voters of one version has accepted the proposal,
 // including enough members that grant the lock (R27, R42).
 func (tc *committer) isCommitted(r *request) bool {
-	for i := range tc.layouts {
-		l := &tc.layouts[i]
+	for i := range tc.env.layouts {
+		l := &tc.env.layouts[i]
 		var accepted, byGranter quorum.Set
 		for _, i := range l.peers {
 			if !tc.accepted(r, i, l.Version) {
@@ -222,8 +223,8 @@ func (tc *committer) includesGranters(r *request, l *layout, s quorum.Set) bool 
 	if granting.Len() >= l.majority() {
 		return true
 	}
-	backed := tc.validity.deadlinesUnder(r, l).tree > tc.now
-	return backed && tc.treeOf(r, l).Contains(l.ranks(granting))
+	backed := tc.validity.deadlinesUnder(r, l).tree > tc.env.now
+	return backed && tc.env.treeOf(r, l).Contains(l.ranks(granting))
 }
 
 // handleCommitted records a member's reply to a proposal. If the member has already accepted an
@@ -250,7 +251,7 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 		tc.propose(r, m.HighWater)
 	default:
 		// The member has yet to raise its ceiling (R41).
-		c.refusedAt = tc.now
+		c.refusedAt = tc.env.now
 		c.sentToken = 0
 		p.refusesTokens = true
 	}

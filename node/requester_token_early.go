@@ -30,22 +30,22 @@ type earlyAcceptance struct {
 // the timestamp. The number must also stay below the members' ceilings, however long the cluster
 // has been idle, so it follows the timestamp only modulo a fraction of the reserve.
 func (tc *committer) earlyProposal(t Timestamp) uint64 {
-	for i := range tc.peers {
-		tc.weights[i] = int64(tc.peers[i].highestToken)
+	for i := range tc.env.peers {
+		tc.env.weights[i] = int64(tc.env.peers[i].highestToken)
 	}
 	// A majority knows each committed token, and one faulty member cannot raise this value.
-	highest := uint64(kthLargest(tc.weights, quorum.Majority(len(tc.peers))))
+	highest := uint64(kthLargest(tc.env.weights, quorum.Majority(len(tc.env.peers))))
 	if highest > MaxToken/2 {
 		return 0 // A wrong message has used up one lock's tokens. The other locks must not follow.
 	}
-	period := uint64(max(1, tc.cfg.Limits.TokenReserve/4))
+	period := uint64(max(1, tc.env.cfg.Limits.TokenReserve/4))
 	step := (uint64(Duration(t)/Millisecond)%period + period - highest%period) % period
 	// A step of almost a whole period means that the tokens are slightly ahead of the timestamps,
 	// which happens at more than one token per millisecond.
 	behind := step == 0 || step > period-period/256
 	// A new cluster and a recovered one begin at the wall clock in microseconds, so tokens must not
 	// jump beyond that value.
-	if behind || highest+step > uint64(tc.agreedTime(tc.now))/uint64(Microsecond) {
+	if behind || highest+step > uint64(tc.env.clock.agreedTime(tc.env.now))/uint64(Microsecond) {
 		step = 1
 	}
 	return highest + step
@@ -53,15 +53,15 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 
 // isCommittedEarly reports whether the early proposal of a request is committed (R67).
 func (tc *committer) isCommittedEarly(r *request) bool {
-	return r.early != 0 && !tc.earlyQuorum(r, quorum.All(len(tc.peers))).Empty()
+	return r.early != 0 && !tc.earlyQuorum(r, quorum.All(len(tc.env.peers))).Empty()
 }
 
 // earlyQuorum returns the members in s that have accepted the early proposal, or no members if
 // those do not commit it (R67). The granting members of an earlier commit are a tree quorum or a
 // majority, so the members that have accepted the proposal must be both.
 func (tc *committer) earlyQuorum(r *request, s quorum.Set) quorum.Set {
-	for k := range tc.layouts {
-		l := &tc.layouts[k]
+	for k := range tc.env.layouts {
+		l := &tc.env.layouts[k]
 		var accepted quorum.Set
 		for _, i := range l.peers {
 			if s.Has(i) && r.progress[i].early.version == l.Version {
@@ -69,7 +69,7 @@ func (tc *committer) earlyQuorum(r *request, s quorum.Set) quorum.Set {
 			}
 		}
 		accepted = tc.validity.grantersUnder(r, l, accepted)
-		if tc.treeOf(r, l).Contains(l.ranks(accepted)) && accepted.Len() >= l.majority() {
+		if tc.env.treeOf(r, l).Contains(l.ranks(accepted)) && accepted.Len() >= l.majority() {
 			return accepted
 		}
 	}
@@ -92,7 +92,7 @@ func (tc *committer) takePromises(r *request) (ballot uint64, promises []value.P
 		}
 	}
 	for i := range tc.earlyQuorum(r, promisers).All() {
-		promises = append(promises, value.Promise{From: tc.peers[i].name, Reply: r.progress[i].early.promise})
+		promises = append(promises, value.Promise{From: tc.env.peers[i].name, Reply: r.progress[i].early.promise})
 	}
 	return ballot, promises
 }

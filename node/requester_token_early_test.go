@@ -56,7 +56,7 @@ func TestR66_ProposalFollowsTheTimestampAndStaysBelowTheCeiling(t *testing.T) {
 		for i, name := range letters(3) {
 			s.answer(name, Message{Type: MsgKeepAliveAck, HighWater: test.marks[i], Wall: Timestamp(1050 * Millisecond)})
 		}
-		if got := s.n.tokens.earlyProposal(Timestamp(test.milliseconds * Millisecond)); got != test.want {
+		if got := s.n.requester.tokens.earlyProposal(Timestamp(test.milliseconds * Millisecond)); got != test.want {
 			t.Errorf("%s: got the proposal %d, want %d", test.what, got, test.want)
 		}
 	}
@@ -74,7 +74,7 @@ func TestR66_MemberAcceptsOnlyWithANewGrant(t *testing.T) {
 		t.Error("a Commit passes for a repetition of the early proposal")
 	}
 	s.proposeEarly("z", 1, 104)
-	if got := s.n.markOf(lockL); got != 102 {
+	if got := s.n.member.markOf(lockL); got != 102 {
 		t.Errorf("the mark is %d while the request of z waits, want 102", got)
 	}
 	if m := s.one(s.release("y", 1), "z", MsgGrant); m.Token != 104 {
@@ -108,7 +108,7 @@ func TestR66_MemberRefusesButStillGrants(t *testing.T) {
 		"a member that is not settled": {101, func(s *solo) {
 			s.teach("a", configuration(2, "abcd"))
 			s.write(true)
-			s.waitWith(s.n.timing.treeVoteGap, "a", "c", "d")
+			s.waitWith(s.n.env.timing.treeVoteGap, "a", "c", "d")
 		}},
 	} {
 		s := newVoter(t)
@@ -121,8 +121,8 @@ func TestR66_MemberRefusesButStillGrants(t *testing.T) {
 
 func TestR66_AcceptanceRaisesTheCeilingAheadOfTime(t *testing.T) {
 	s := newVoter(t)
-	if s.proposeEarly("y", 1, 106); s.n.disk.writing == nil || s.n.disk.writing.Ceiling != 116 {
-		t.Errorf("got the write %+v, want the ceiling 116", s.n.disk.writing)
+	if s.proposeEarly("y", 1, 106); s.n.env.disk.writing == nil || s.n.env.disk.writing.Ceiling != 116 {
+		t.Errorf("got the write %+v, want the ceiling 116", s.n.env.disk.writing)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestR67_AcceptanceCountsOnlyUnderItsVersion(t *testing.T) {
 	s.n.Cancel(s.now, 1)
 	s.take()
 	s.lock(2, CallOptions{Token: true})
-	early := s.n.locals[lockL].req.early
+	early := s.n.requester.table.locals[lockL].req.early
 	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Token: early, Version: 1})
 	s.answer("a", Message{Type: MsgKeepAliveAck, Version: 2})
 	s.grantEarly("bd", early)
@@ -215,7 +215,7 @@ func TestR27_RefusalMakesAHolderRequestAllGrants(t *testing.T) {
 
 	c := valueCluster(t, 3)
 	h := c.acquire("a", lockL)
-	c.nodes["c"].highWater.raise(c.nodes["c"].highWater.highest + 1000)
+	c.nodes["c"].member.highWater.raise(c.nodes["c"].member.highWater.highest + 1000)
 	c.filter = func(m *Message) verdict { return when(m.From == "b" && m.Type == MsgValueReply, hold) }
 	c.nodes["a"].Values().Read(c.clock("a"), h.call, value.SpaceUser)
 	c.collect("a")

@@ -153,7 +153,7 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		m := Message{Type: MsgCommit, Lock: lock, ID: RequestID{Counter: id}, Token: token}
 		return s.one(s.ask(name, m), name, MsgCommitted)
 	}
-	base := s.n.highWater.base
+	base := s.n.member.highWater.base
 	for _, test := range []struct {
 		name, lock string
 		id, token  uint64

@@ -13,11 +13,11 @@ import (
 // member's side.
 
 // timingOf returns the durations that apply to a request.
-func (sh *shared) timingOf(r *request) *timing { return cmp.Or(r.ownTiming, &sh.timing) }
+func (env *environment) timingOf(r *request) *timing { return cmp.Or(r.ownTiming, &env.timing) }
 
 // newOwnTiming returns the durations of a request with the given TTL.
-func (sh *shared) newOwnTiming(ttl Duration) *timing {
-	return new(newTiming(min(ttl, sh.timing.ttl), sh.cfg.Drift))
+func (env *environment) newOwnTiming(ttl Duration) *timing {
+	return new(newTiming(min(ttl, env.timing.ttl), env.cfg.Drift))
 }
 
 // setTTL gives a request its own TTL, or none if ttl is zero. The request's ID must not have been
@@ -32,11 +32,11 @@ func (rt *requestTable) setTTL(r *request, ttl Duration) {
 	if ttl == 0 {
 		return
 	}
-	r.ownTiming = rt.newOwnTiming(ttl)
-	r.ttlSince = rt.now
+	r.ownTiming = rt.env.newOwnTiming(ttl)
+	r.ttlSince = rt.env.now
 	i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)
 	rt.short = slices.Insert(rt.short, i, r)
-	rt.timers.setEarlier(&rt.peerTimer, rt.now) // The KeepAlives may have to become faster.
+	rt.env.timers.setEarlier(&rt.env.peerTimer, rt.env.now) // The KeepAlives may have to become faster.
 }
 
 func compareTTLs(a, b *request) int {
@@ -46,7 +46,7 @@ func compareTTLs(a, b *request) int {
 // shortestTiming returns the durations of the request with the shortest TTL.
 func (rt *requestTable) shortestTiming() *timing {
 	if len(rt.short) == 0 {
-		return &rt.timing
+		return &rt.env.timing
 	}
 	return rt.short[0].ownTiming
 }
@@ -60,7 +60,7 @@ func (rq *requester) countFromGrant(r *request, pr *progress, m *Message) {
 	if pr.number != m.Number || pr.inc != m.FromIncarnation {
 		pr.until = 0
 	}
-	if r.ttl != 0 && m.renewsGrants(rq.now) {
+	if r.ttl != 0 && m.renewsGrants(rq.env.now) {
 		pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
 	}
 }
@@ -68,34 +68,34 @@ func (rq *requester) countFromGrant(r *request, pr *progress, m *Message) {
 // extendShortGrants lets a KeepAliveAck extend the grants of the requests with their own TTLs. A
 // grant that has expired is requested again.
 func (rq *requester) extendShortGrants(p *peer, m *Message) {
-	if !m.renewsGrants(rq.now) {
+	if !m.renewsGrants(rq.env.now) {
 		return
 	}
-	for _, r := range rq.short {
+	for _, r := range rq.table.short {
 		switch pr := &r.progress[p.id]; {
 		case pr.until == 0, pr.inc != m.FromIncarnation:
-		case pr.until > rq.now: // R72
+		case pr.until > rq.env.now: // R72
 			pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
 		default:
 			pr.until = 0
-			rq.schedulePaced(r)
+			rq.table.schedulePaced(r)
 		}
 	}
 }
 
 // upFor returns the members that are up, and that answer in time for the TTL of a request (R21).
-func (sh *shared) upFor(r *request) quorum.Set {
-	up := sh.upSet()
-	if r.ttl == 0 || sh.now < r.ttlSince.Add(r.ownTiming.grantValidity) {
+func (env *environment) upFor(r *request) quorum.Set {
+	up := env.upSet()
+	if r.ttl == 0 || env.now < r.ttlSince.Add(r.ownTiming.grantValidity) {
 		return up
 	}
-	return sh.answeringWithin(up, r.ownTiming.grantValidity)
+	return env.answeringWithin(up, r.ownTiming.grantValidity)
 }
 
 // preferLongerTTL moves the first caller with a longer TTL to the head of the local queue, if the
 // members are too slow only for the request's TTL. Otherwise that caller would wait forever.
 func (rq *requester) preferLongerTTL(r *request) {
-	if r.ttl == 0 || !rq.hasQuorum(rq.upSet()) {
+	if r.ttl == 0 || !rq.env.hasQuorum(rq.env.upSet()) {
 		return
 	}
 	queue := r.local.queue

@@ -111,7 +111,7 @@ func TestR72_GrantThatExpiredInTransitDoesNotCount(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Echo: asked})
 	}
-	if s.waitWith(shortTTL/4, "a", "b", "c"); s.n.holding != 0 {
+	if s.waitWith(shortTTL/4, "a", "b", "c"); s.n.requester.table.holding != 0 {
 		t.Fatal("the request holds the lock by grants that had expired when they arrived")
 	}
 	s.grant("a", 2)

@@ -84,65 +84,65 @@ func (e *expiry) under(version uint64) Instant {
 }
 
 // latest returns the current configuration, which is the latest one that this node has written.
-func (sh *shared) latest() *layout { return &sh.layouts[0] }
+func (env *environment) latest() *layout { return &env.layouts[0] }
 
 // changing reports whether the requester still uses the previous configuration too (R40).
-func (sh *shared) changing() bool { return len(sh.layouts) > 1 }
+func (env *environment) changing() bool { return len(env.layouts) > 1 }
 
 // isBehind reports whether a member should have named the current version by now. Its grants will
 // not count, so it is treated as down. The usual cause is a full disk (R43). Only a recent reply
 // shows that, because an idle requester may not have heard from the member since its pause (R39).
-func (sh *shared) isBehind(p *peer) bool {
-	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.namingDeadline(p)
+func (env *environment) isBehind(p *peer) bool {
+	return p.named != 0 && p.named < env.latest().Version && p.lastReply >= env.namingDeadline(p)
 }
 
 // anyStuck reports whether a member is still behind two lease TTLs after the change (R43).
-func (sh *shared) anyStuck() bool {
-	stuck := func(p peer) bool { return p.behind && !sh.suspected(&p) }
-	return sh.now >= sh.learnedAt.Add(2*sh.timing.ttl) && slices.ContainsFunc(sh.peers, stuck)
+func (env *environment) anyStuck() bool {
+	stuck := func(p peer) bool { return p.behind && !env.suspected(&p) }
+	return env.now >= env.learnedAt.Add(2*env.timing.ttl) && slices.ContainsFunc(env.peers, stuck)
 }
 
 // namingDeadline returns the time from which a member's replies must name the current version when
 // they arrive (R43).
-func (sh *shared) namingDeadline(p *peer) Instant {
-	switched := sh.timing.versionSwitch + sh.timing.replyTimeoutFor(p.roundTrip)
-	return sh.learnedAt.Add(max(sh.timing.staleAfter, switched))
+func (env *environment) namingDeadline(p *peer) Instant {
+	switched := env.timing.versionSwitch + env.timing.replyTimeoutFor(p.roundTrip)
+	return env.learnedAt.Add(max(env.timing.staleAfter, switched))
 }
 
 // outlastsVersionSwitch reports whether a lease with the given deadline can still be renewed after
 // all members have named the current version (R19). Until then, it is possible that neither version
 // has a quorum of members that name it, so that no reply renews the lease.
-func (sh *shared) outlastsVersionSwitch(until Instant, replyTimeout Duration) bool {
-	return until >= sh.learnedAt.Add(sh.timing.versionSwitch+sh.timing.keepAliveHolding+replyTimeout)
+func (env *environment) outlastsVersionSwitch(until Instant, replyTimeout Duration) bool {
+	return until >= env.learnedAt.Add(env.timing.versionSwitch+env.timing.keepAliveHolding+replyTimeout)
 }
 
 // membersAhead returns the members whose grants no longer count at this node, because they name a
 // version that this node has not written. The usual cause is a full disk at this node (R43).
-func (sh *shared) membersAhead() quorum.Set {
-	version := sh.latest().Version
-	return sh.peersWhere(func(p *peer) bool { return p.named > version && p.grants.under(version) <= sh.now })
+func (env *environment) membersAhead() quorum.Set {
+	version := env.latest().Version
+	return env.peersWhere(func(p *peer) bool { return p.named > version && p.grants.under(version) <= env.now })
 }
 
 // useConfiguration makes the requester use a new configuration. The requester keeps the previous
 // one if it is the immediate predecessor. No lock can be held under any older version (R40).
 func (rq *requester) useConfiguration(next *membership.Configuration) {
 	configs := []*membership.Configuration{next}
-	if previous := rq.latest().Configuration; next.Follows(previous) {
+	if previous := rq.env.latest().Configuration; next.Follows(previous) {
 		configs = append(configs, previous)
 	}
-	if !rq.latest().Committed() {
-		rq.forgetMissedReplies()
+	if !rq.env.latest().Committed() {
+		rq.env.forgetMissedReplies()
 	}
-	rq.learnedAt = rq.now
+	rq.env.learnedAt = rq.env.now
 	rq.setLayouts(configs)
 	rq.heartbeat.keepAliveSoon()
 }
 
 // forgetMissedReplies clears the missed deadlines of the members that have sent a message. A node
 // drops their replies until it has a configuration (R37), so they were not silent.
-func (sh *shared) forgetMissedReplies() {
-	for i := range sh.peers {
-		if p := &sh.peers[i]; p.ttl != 0 {
+func (env *environment) forgetMissedReplies() {
+	for i := range env.peers {
+		if p := &env.peers[i]; p.ttl != 0 {
 			p.failed = false
 			p.awaitingSince = 0
 		}
@@ -152,19 +152,19 @@ func (sh *shared) forgetMissedReplies() {
 // retirePrevious stops using the previous configuration once a majority votes under the current
 // one, and every held lock is valid under the current one (R40).
 func (rq *requester) retirePrevious() {
-	if !rq.changing() {
+	if !rq.env.changing() {
 		return
 	}
-	l := rq.latest()
+	l := rq.env.latest()
 	votes := 0
 	for _, i := range l.peers {
-		p := &rq.peers[i]
-		if max(p.treeVote.under(l.Version), min(p.majorityVote, p.grants.under(l.Version))) > rq.now {
+		p := &rq.env.peers[i]
+		if max(p.treeVote.under(l.Version), min(p.majorityVote, p.grants.under(l.Version))) > rq.env.now {
 			votes++
 		}
 	}
-	if votes >= l.majority() && !slices.ContainsFunc(rq.requests, func(r *request) bool {
-		return r.state == requestHolding && rq.validity.deadlinesUnder(r, l).until <= rq.now
+	if votes >= l.majority() && !slices.ContainsFunc(rq.table.requests, func(r *request) bool {
+		return r.state == requestHolding && rq.validity.deadlinesUnder(r, l).until <= rq.env.now
 	}) {
 		rq.setLayouts([]*membership.Configuration{l.Configuration})
 	}
@@ -177,41 +177,41 @@ func (rq *requester) setLayouts(configs []*membership.Configuration) {
 	largest := slices.MaxFunc(configs, func(a, b *membership.Configuration) int {
 		return len(a.Voters) - len(b.Voters)
 	})
-	before := rq.peers
-	was := rq.replacePeers(largest)
-	rq.layouts = make([]layout, len(configs))
+	before := rq.env.peers
+	was := rq.env.replacePeers(largest)
+	rq.env.layouts = make([]layout, len(configs))
 	for i, c := range configs {
-		members := rq.numbersOf(c.Names())
-		rq.layouts[i] = layout{c, members, slices.Collect(members.All()), make([]*quorum.Tree, len(c.Voters))}
+		members := rq.env.numbersOf(c.Names())
+		rq.env.layouts[i] = layout{c, members, slices.Collect(members.All()), make([]*quorum.Tree, len(c.Voters))}
 	}
-	rq.validity.resize(len(rq.peers))
-	rq.free = nil
-	rq.reexamine = true
-	for _, r := range rq.requests {
-		r.renumber(was, before, rq.peers)
+	rq.validity.resize(len(rq.env.peers))
+	rq.table.free = nil
+	rq.env.reexamine = true
+	for _, r := range rq.table.requests {
+		r.renumber(was, before, rq.env.peers)
 	}
 }
 
 // replacePeers builds the peer table for the voters of c, and returns the previous number of each
 // peer. A name that has another directory is a new peer, with no grants and no votes (R37).
-func (sh *shared) replacePeers(c *membership.Configuration) numbering {
+func (env *environment) replacePeers(c *membership.Configuration) numbering {
 	table := peerTable{
 		index:   make(map[string]int),
 		self:    -1,
 		nearest: make([]int, len(c.Voters)),
-		weights:  make([]int64, len(c.Voters)),
+		weights: make([]int64, len(c.Voters)),
 	}
 	var was numbering
 	for i, v := range c.Voters {
-		p := peer{name: v.Name, id: -1, lastReply: sh.now, up: true}
-		p.assumeRoundTrip(sh.timing.replyTimeout)
-		if known := sh.withDirectory(sh.peer(v.Name), v.Directory); known != nil && !sh.belongsToOtherCluster(c) {
+		p := peer{name: v.Name, id: -1, lastReply: env.now, up: true}
+		p.assumeRoundTrip(env.timing.replyTimeout)
+		if known := env.withDirectory(env.peer(v.Name), v.Directory); known != nil && !env.belongsToOtherCluster(c) {
 			p = *known
 		}
-		ownPlaceholder := v.Name == sh.cfg.Name && !c.Committed()
-		if v == sh.membership.Self() || ownPlaceholder {
+		ownPlaceholder := v.Name == env.cfg.Name && !c.Committed()
+		if v == env.membership.Self() || ownPlaceholder {
 			table.self = i
-			p.inc = sh.inc
+			p.inc = env.inc
 			p.assumeRoundTrip(0)
 		}
 		was = append(was, p.id)
@@ -220,21 +220,21 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 		table.index[v.Name] = i
 		table.peers = append(table.peers, p)
 	}
-	sh.peerTable = table
+	env.peerTable = table
 	return was
 }
 
 // belongsToOtherCluster reports whether this node has a committed configuration of another cluster
 // than that of c.
-func (sh *shared) belongsToOtherCluster(c *membership.Configuration) bool {
-	return sh.latest().Committed() && sh.latest().Cluster != c.Cluster
+func (env *environment) belongsToOtherCluster(c *membership.Configuration) bool {
+	return env.latest().Committed() && env.latest().Cluster != c.Cluster
 }
 
 // withDirectory returns p if that peer has the given directory ID, and nil otherwise (R37). While
 // no configuration is known, any ID matches, because no reply counts yet. The argument p may be
 // nil.
-func (sh *shared) withDirectory(p *peer, directory uint64) *peer {
-	if p != nil && p.directory != directory && sh.latest().Committed() {
+func (env *environment) withDirectory(p *peer, directory uint64) *peer {
+	if p != nil && p.directory != directory && env.latest().Committed() {
 		return nil
 	}
 	return p

@@ -15,16 +15,16 @@ import (
 // precise reading. If there is no such reading, a late reply corrects the estimate as far as it
 // proves that estimate wrong.
 func (rq *requester) readWallClock(p *peer, m *Message) {
-	earliest := int64(m.Wall) - int64(rq.now)
+	earliest := int64(m.Wall) - int64(rq.env.now)
 	latest := int64(m.Wall) - int64(m.Echo)
-	switch _, known := rq.wallClockOf(p); {
-	case rq.now < m.Echo.Add(rq.timing.staleAfter):
+	switch _, known := rq.env.wallClockOf(p); {
+	case rq.env.now < m.Echo.Add(rq.env.timing.staleAfter):
 		p.wallOffset = earliest
-		p.wallAt = rq.now
+		p.wallAt = rq.env.now
 	case known:
 		return
 	default:
-		p.wallOffset = min(max(cmp.Or(p.wallOffset, rq.wallOffset), earliest), latest)
+		p.wallOffset = min(max(cmp.Or(p.wallOffset, rq.env.clock.wallOffset), earliest), latest)
 	}
 	rq.updateAgreedTime()
 }
@@ -35,36 +35,36 @@ func (rq *requester) readWallClock(p *peer, m *Message) {
 // If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
 // place them unfairly early or late. So have the requests beyond a horizon that has fallen.
 func (rq *requester) updateAgreedTime() {
-	for i := range rq.peers {
-		rq.weights[i] = cmp.Or(rq.peers[i].wallOffset, rq.wallOffset)
+	for i := range rq.env.peers {
+		rq.env.weights[i] = cmp.Or(rq.env.peers[i].wallOffset, rq.env.clock.wallOffset)
 	}
-	before := rq.hybridClock
-	rq.agreedOffset = kthLargest(rq.weights, quorum.Majority(len(rq.peers)))
-	rq.horizonOffset = rq.horizon()
-	ttl := int64(rq.timing.ttl)
-	switch jump := rq.agreedOffset - before.agreedOffset; {
+	before := rq.env.clock
+	rq.env.clock.agreedOffset = kthLargest(rq.env.weights, quorum.Majority(len(rq.env.peers)))
+	rq.env.clock.horizonOffset = rq.horizon()
+	ttl := int64(rq.env.timing.ttl)
+	switch jump := rq.env.clock.agreedOffset - before.agreedOffset; {
 	case jump < -ttl, jump > ttl:
 		rq.renewTimestamps(-1)
-	case rq.horizonOffset < before.horizonOffset-ttl:
-		rq.renewTimestamps(rq.maxTimestamp(rq.now))
+	case rq.env.clock.horizonOffset < before.horizonOffset-ttl:
+		rq.renewTimestamps(rq.env.clock.maxTimestamp(rq.env.now))
 	}
 }
 
 // horizon returns the highest agreed time that any node can have computed, as an offset from this
 // node's monotonic clock. Other nodes may assume any time for the members that are silent.
 func (rq *requester) horizon() int64 {
-	heard := rq.weights[:0]
-	for i := range rq.peers {
-		if p := &rq.peers[i]; p.wallOffset != 0 && !rq.suspected(p) {
+	heard := rq.env.weights[:0]
+	for i := range rq.env.peers {
+		if p := &rq.env.peers[i]; p.wallOffset != 0 && !rq.env.suspected(p) {
 			heard = append(heard, p.wallOffset)
 		}
 	}
-	majority := quorum.Majority(len(rq.peers))
+	majority := quorum.Majority(len(rq.env.peers))
 	if len(heard) < majority {
-		return rq.agreedOffset
+		return rq.env.clock.agreedOffset
 	}
-	silent := len(rq.peers) - len(heard)
-	return max(rq.agreedOffset, kthLargest(heard, majority-silent))
+	silent := len(rq.env.peers) - len(heard)
+	return max(rq.env.clock.agreedOffset, kthLargest(heard, majority-silent))
 }
 
 // renewTimestamps reissues the waiting requests whose timestamps are above the given one, with new
@@ -72,14 +72,14 @@ func (rq *requester) horizon() int64 {
 func (rq *requester) renewTimestamps(above Timestamp) {
 	for _, id := range sortedKeys(rq.semaphores.waiting) { // Their later requests carry these timestamps.
 		if s := rq.semaphores.waiting[id]; s.time > above {
-			s.time = rq.nextTimestamp(rq.now)
+			s.time = rq.env.clock.nextTimestamp(rq.env.now)
 		}
 	}
-	for _, r := range rq.requests {
+	for _, r := range rq.table.requests {
 		waits := r.state == requestWaiting || r.state == requestWithdrawn
 		if waits && r.time > above {
-			r.time = rq.nextTimestamp(rq.now)
-			rq.withdraw(r)
+			r.time = rq.env.clock.nextTimestamp(rq.env.now)
+			rq.table.withdraw(r)
 		}
 	}
 }

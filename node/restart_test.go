@@ -33,7 +33,7 @@ func (s *solo) restart(away Duration) []Message {
 	cp, last := s.suspend(), s.all
 	s.now = s.now.Add(away)
 	var err error
-	if s.n, err = Resume(s.n.cfg, cp, s.now, int64(s.now)); err != nil {
+	if s.n, err = Resume(s.n.env.cfg, cp, s.now, int64(s.now)); err != nil {
 		s.tb.Fatal(err)
 	}
 	s.take()
@@ -44,7 +44,7 @@ func (s *solo) restart(away Duration) []Message {
 func resumableHolder(tb testing.TB) *solo {
 	tb.Helper()
 	s := newHolder(tb)
-	s.n.callers.byID[1].resumable = true
+	s.n.requester.callers.byID[1].resumable = true
 	return s
 }
 
@@ -76,7 +76,7 @@ func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
 func TestR47_MemberResumesWithItsState(t *testing.T) {
 	s := newMember(t, nil)
 	first := s.one(s.request("x", 1, 1), "x", MsgGrant)
-	end := s.now.Add(s.n.timing.sessionTimeout)
+	end := s.now.Add(s.n.env.timing.sessionTimeout)
 	s.restart(oneT / 2)
 	s.one(s.all, "a", MsgKeepAlive)
 	if m := s.one(s.request("y", 1, 2), "y", MsgQueued); m.FromIncarnation != first.FromIncarnation || m.Session <= first.Session {
@@ -107,7 +107,7 @@ func TestR47_UnusableCheckpointIsRefused(t *testing.T) {
 		"damaged":      func(_ *Config, cp *Checkpoint) { cp.Peers = nil },
 	} {
 		s := newMember(t, nil)
-		cfg, cp := s.n.cfg, s.suspend()
+		cfg, cp := s.n.env.cfg, s.suspend()
 		change(&cfg, cp)
 		if _, err := Resume(cfg, cp, s.now, 0); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -266,7 +266,7 @@ func TestCheckpointOfVersion1IsRead(t *testing.T) {
 	if err := strict.Decode(new(Checkpoint)); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := resumeFile(text); err != nil || !n.Claim(n.now, 1) || !n.Unlock(n.now, 1) || !n.Claim(n.now, 2) {
+	if n, err := resumeFile(text); err != nil || !n.Claim(n.env.now, 1) || !n.Unlock(n.env.now, 1) || !n.Claim(n.env.now, 2) {
 		t.Errorf("want a holder and a waiter, got %v", err)
 	}
 }
@@ -279,9 +279,9 @@ func TestDamagedCheckpointCausesNoPanic(t *testing.T) {
 	for _, at := range regexp.MustCompile(`"\w*"|\d+`).FindAllIndex(text, -1) {
 		for _, wrong := range []string{`0`, `2`, `-1`, `4611686018427387904`, `"a"`, `lockL`, `""`} {
 			if n, err := resumeFile(slices.Concat(text[:at[0]], []byte(wrong), text[at[1]:])); err == nil {
-				n.Claim(n.now, 1)
-				n.Report(n.now.Add(oneT/4), "", "")
-				suspend(n, n.now.Add(2*oneT))
+				n.Claim(n.env.now, 1)
+				n.Report(n.env.now.Add(oneT/4), "", "")
+				suspend(n, n.env.now.Add(2*oneT))
 			}
 		}
 	}
@@ -295,12 +295,12 @@ func TestR46_OmittedGrantsCostAStartupWait(t *testing.T) {
 		a := c.resume("a")
 		a.Claim(c.clock("a"), own)
 		c.run(oneT / 4)
-		if s := a.byName["b"][0]; !a.starting || !s.omitted || len(a.locks) != 1 {
-			t.Fatalf("got %d locks, starting: %v, want only the member's own lock and a startup wait", len(a.locks), a.starting)
+		if s := a.member.sessions.byName["b"][0]; !a.member.starting || !s.omitted || len(a.member.locks) != 1 {
+			t.Fatalf("got %d locks, starting: %v, want only the member's own lock and a startup wait", len(a.member.locks), a.member.starting)
 		}
 	}
 	c.run(2 * oneT)
-	if got := len(c.nodes["a"].locks); got != 3 || c.nodes["b"].holding != 2 || !c.unlock("a", own) {
+	if got := len(c.nodes["a"].member.locks); got != 3 || c.nodes["b"].requester.table.holding != 2 || !c.unlock("a", own) {
 		t.Errorf("got %d locks at a, want that all three leases have lasted and have their grants again", got)
 	}
 }

@@ -54,7 +54,7 @@ func TestR57_ShareHasTheTreeOfItsLock(t *testing.T) {
 		lock := fmt.Sprint("L", i)
 		c.lockWith("a", lock, CallOptions{Shared: true})
 		want, _ := c.nodes["a"].Tree(lock)
-		if got := c.nodes["a"].locals[LockName{lock, RoleShare, 1}.Encode()].req.tree; got.Root() != want.Root() {
+		if got := c.nodes["a"].requester.table.locals[LockName{lock, RoleShare, 1}.Encode()].req.tree; got.Root() != want.Root() {
 			t.Errorf("the share of %s has the root %d, want %d", lock, got.Root(), want.Root())
 		}
 	}
@@ -136,7 +136,7 @@ func TestR6_ShareDoesNotInquireOfAnotherShare(t *testing.T) {
 	s.requestShare("x", 30)
 	s.request("w", 1, 10)
 	s.waitWith(oneT/4-Millisecond, "x", "w")
-	s.n.locks[lockL].grants[0].inquired = 0
+	s.n.member.locks[lockL].grants[0].inquired = 0
 	out := s.requestShare("y", 20)
 	s.one(out, "y", MsgQueued)
 	s.none(out, "x", MsgInquire)
@@ -155,7 +155,7 @@ func TestR10_NothingIsSentInASessionThatEnds(t *testing.T) {
 	s.request("x", 2, 10)
 	s.requestShare("x", 20)
 	s.request("y", 1, 30)
-	s.wait(s.n.timing.sessionTimeout - 1)
+	s.wait(s.n.env.timing.sessionTimeout - 1)
 	s.keepAlive("y")
 	out := s.wait(1)
 	s.one(out, "y", MsgGrant)
@@ -175,7 +175,7 @@ func TestR32_SharesThatYieldReturnToAFullQueue(t *testing.T) {
 	for i, g := range grants {
 		s.one(s.ask(readers[i], Message{Type: MsgYield, Lock: g.Lock, ID: g.ID, Number: g.Number}), readers[i], MsgQueued)
 	}
-	if got := len(s.n.locks[lockL].queue); got != 2 {
+	if got := len(s.n.member.locks[lockL].queue); got != 2 {
 		t.Errorf("%d requests wait, want both readers", got)
 	}
 	s.one(s.request("w", 1, 60), "w", MsgNotReady)
@@ -188,7 +188,7 @@ func TestR32_SharesThatYieldReturnToAFullQueue(t *testing.T) {
 func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
 	n := newClient(t, 3, nil).n
 	for call := range CallID(MaxShares + 1) {
-		n.Lock(n.now, call+1, lockL, CallOptions{Shared: true})
+		n.Lock(n.env.now, call+1, lockL, CallOptions{Shared: true})
 	}
 	events := n.TakeOutput().Events
 	if len(events) != 1 || events[0].Call != MaxShares+1 || events[0].Failure != FailOverloaded {

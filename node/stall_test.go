@@ -52,7 +52,7 @@ func TestR33_ShortStallOfAClientTakesNoVotes(t *testing.T) {
 	c.lock("x", lockL) // This call waits.
 	c.run(oneT / 2)
 	// Wait until x has KeepAlives in flight.
-	for kept := x.heartbeat.lastKeepAlive; x.heartbeat.lastKeepAlive == kept; {
+	for kept := x.requester.heartbeat.lastKeepAlive; x.requester.heartbeat.lastKeepAlive == kept; {
 		c.run(Millisecond / 10)
 	}
 	stall(c, "x", 60*Millisecond) // The reply timeout is 42 ms.
@@ -90,13 +90,13 @@ func TestR26_TryLockAwaitsDialsAfterAStall(t *testing.T) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-stall)})
 		s.n.Hint(s.now, Hint{HintDialing, name})
 	}
-	dial := s.n.timing.retry + dialRoundTrips*roundTrip
+	dial := s.n.env.timing.retry + dialRoundTrips*roundTrip
 	s.wait(dial - 1)
-	if !s.n.awaitsDials() {
+	if !s.n.env.awaitsDials() {
 		t.Error("the members had too little time to connect")
 	}
 	s.wait(1)
-	if s.n.awaitsDials() {
+	if s.n.env.awaitsDials() {
 		t.Errorf("a TryLock still waits for the dials after %v", dial)
 	}
 }

@@ -27,15 +27,15 @@ func (n *Core) Values() Values { return Values{n} }
 func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 	v.n.runUntilIdle(now)
 	defer v.n.runUntilIdle(now)
-	c := v.n.callers.exclusiveLease(call)
+	c := v.n.requester.callers.exclusiveLease(call)
 	if c == nil {
 		return false
 	}
 	key := value.Key{Space: space, Lock: c.local.name}
-	if ballot, promises := v.n.tokens.takePromises(c.local.req); promises != nil {
-		v.n.valueMachine.ReadEarly(uint64(call), key, ballot, promises)
+	if ballot, promises := v.n.requester.tokens.takePromises(c.local.req); promises != nil {
+		v.n.env.valueMachine.ReadEarly(uint64(call), key, ballot, promises)
 	} else {
-		v.n.valueMachine.Read(uint64(call), key)
+		v.n.env.valueMachine.Read(uint64(call), key)
 	}
 	return true
 }
@@ -47,9 +47,9 @@ func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 func (v Values) Write(now Instant, call CallID, space value.Space, next value.Value) bool {
 	v.n.runUntilIdle(now)
 	defer v.n.runUntilIdle(now)
-	c := v.n.callers.exclusiveLease(call)
+	c := v.n.requester.callers.exclusiveLease(call)
 	if c != nil {
-		v.n.valueMachine.Write(uint64(call), value.Key{Space: space, Lock: c.local.name}, next)
+		v.n.env.valueMachine.Write(uint64(call), value.Key{Space: space, Lock: c.local.name}, next)
 	}
 	return c != nil
 }
@@ -60,8 +60,8 @@ func (v Values) Write(now Instant, call CallID, space value.Space, next value.Va
 func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 	v.n.runUntilIdle(now)
 	defer v.n.runUntilIdle(now)
-	v.n.heartbeat.wake()
-	return v.n.valueMachine.Scan(q)
+	v.n.requester.heartbeat.wake()
+	return v.n.env.valueMachine.Scan(q)
 }
 
 // Time returns the wall clocks of the voters, in nanoseconds since the Unix epoch. Values expire by
@@ -70,7 +70,7 @@ func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 // clocks are too far apart. A resting client uses the clocks that it knew before its rest (R71).
 func (v Values) Time(now Instant) (value.Clocks, value.Failure) {
 	v.n.runUntilIdle(now)
-	return v.n.valueMachine.Time()
+	return v.n.env.valueMachine.Time()
 }
 
 // Appended reports the result of the batch that [Output].Append requested. The argument ok must be
@@ -78,63 +78,63 @@ func (v Values) Time(now Instant) (value.Clocks, value.Failure) {
 // After a failure, the node requests another batch later.
 func (v Values) Appended(now Instant, ok bool) {
 	v.n.runUntilIdle(now)
-	v.n.valueMachine.Appended(ok)
+	v.n.env.valueMachine.Appended(ok)
 	v.n.runUntilIdle(now)
 }
 
 // Operations returns the number of calls of Read and Write that have no result yet.
-func (v Values) Operations() int { return v.n.valueMachine.Operations() }
+func (v Values) Operations() int { return v.n.env.valueMachine.Operations() }
 
 // Records returns the member's records in a new slice. A log that contains them may replace the
 // present log and the outstanding batch.
-func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
+func (v Values) Records() []*value.Record { return v.n.env.valueMachine.Records() }
 
 // CaughtUp returns the members' time before which the member has every finished write, in
 // nanoseconds since the Unix epoch. It is zero if the member has never caught up with the others.
-func (v Values) CaughtUp() int64 { return v.n.valueMachine.CaughtUp() }
+func (v Values) CaughtUp() int64 { return v.n.env.valueMachine.CaughtUp() }
 
 // startValues creates the value machine.
 func (n *Core) startValues(cfg *Config) {
-	n.valueMachine = value.New(value.Config{
+	n.env.valueMachine = value.New(value.Config{
 		Name:       cfg.Name,
-		TTL:        int64(n.timing.ttl),
-		Pace:       int64(n.timing.pace),
-		ClockError: int64(n.cfg.Limits.ClockError),
-		Limit:      n.cfg.Limits.Values,
+		TTL:        int64(n.env.timing.ttl),
+		Pace:       int64(n.env.timing.pace),
+		ClockError: int64(n.env.cfg.Limits.ClockError),
+		Limit:      n.env.cfg.Limits.Values,
 		Seed:       cfg.seed(),
-		Durable:    n.disk.present,
-		Copied:     n.disk.written.Copied,
+		Durable:    n.env.disk.present,
+		Copied:     n.env.disk.written.Copied,
 	}, cfg.Log, valueHost{host{n}})
 }
 
 // handleValue passes a message to the value machine. Value messages belong to no session, because
 // their effects are durable.
 func (n *Core) handleValue(m *Message) {
-	ours := n.latest().Committed() && m.Cluster == n.latest().Cluster
+	ours := n.env.latest().Committed() && m.Cluster == n.env.latest().Cluster
 	reply := m.Type.FromMember()
 	wellFormed := m.Value != nil && m.Value.Kind.IsReply() == reply
-	served := reply || n.grantsTo(m.From)
+	served := reply || n.env.grantsTo(m.From)
 	if ours && wellFormed && served {
-		n.valueMachine.Step(m.header(), m.Value)
+		n.env.valueMachine.Step(m.header(), m.Value)
 	}
 }
 
 // mustEmptyLog reports whether a learner has yet to empty its log durably (V12 of package value).
 func (n *Core) mustEmptyLog() bool {
-	learner := n.disk.present && n.membership.Configuration().Committed() && !n.membership.IsVoter()
-	empty := !n.isVoter && n.valueMachine.MayJoin() && n.disk.written.Copied == 0
+	learner := n.env.disk.present && n.env.membership.Configuration().Committed() && !n.env.membership.IsVoter()
+	empty := !n.env.isVoter && n.env.valueMachine.MayJoin() && n.env.disk.written.Copied == 0
 	return learner && !empty
 }
 
 // wallClocks implements the method WallClocks of value.Host.
-func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
+func (env *environment) wallClocks() (reached, bound int64, ok bool) {
 	var clocks []int64
-	for _, i := range sh.latest().peers {
-		if wall, known := sh.wallClockOf(&sh.peers[i]); known {
+	for _, i := range env.latest().peers {
+		if wall, known := env.wallClockOf(&env.peers[i]); known {
 			clocks = append(clocks, wall)
 		}
 	}
-	majority := sh.latest().majority()
+	majority := env.latest().majority()
 	if len(clocks) < majority {
 		return 0, value.Never, false // Any time is possible.
 	}
@@ -143,71 +143,71 @@ func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
 }
 
 // wallClockOf returns the wall clock of a member, if the member has reported it within a lease TTL.
-func (sh *shared) wallClockOf(p *peer) (wall int64, known bool) {
-	if p.wallAt == 0 || sh.now >= p.wallAt.Add(sh.timing.ttl) {
+func (env *environment) wallClockOf(p *peer) (wall int64, known bool) {
+	if p.wallAt == 0 || env.now >= p.wallAt.Add(env.timing.ttl) {
 		return 0, false
 	}
-	return min(max(0, int64(sh.now)+p.wallOffset), value.Never), true
+	return min(max(0, int64(env.now)+p.wallOffset), value.Never), true
 }
 
 // valueHost implements value.Host.
 type valueHost struct{ host }
 
-func (h valueHost) WallClocks() (reached, bound int64, ok bool) { return h.n.wallClocks() }
+func (h valueHost) WallClocks() (reached, bound int64, ok bool) { return h.n.env.wallClocks() }
 
 func (h valueHost) Configurations() []*membership.Configuration {
 	var configs []*membership.Configuration
-	for _, l := range h.n.layouts {
+	for _, l := range h.n.env.layouts {
 		configs = append(configs, l.Configuration)
 	}
 	return configs
 }
 
 func (h valueHost) IsVoter() bool {
-	return h.n.latest().Committed() && h.n.disk.present && h.n.latest().Has(h.n.membership.Self())
+	return h.n.env.latest().Committed() && h.n.env.disk.present && h.n.env.latest().Has(h.n.env.membership.Self())
 }
 
 func (h valueHost) IsLearner() bool {
-	return h.n.latest().Committed() && h.n.disk.present && !h.n.isVoter && !h.IsVoter()
+	return h.n.env.latest().Committed() && h.n.env.disk.present && !h.n.env.isVoter && !h.IsVoter()
 }
 
 func (h valueHost) AllVotersWritable() bool {
-	return !slices.ContainsFunc(h.n.latest().peers, func(i int) bool {
-		p := h.n.peerStatus(&h.n.peers[i])
+	return !slices.ContainsFunc(h.n.env.latest().peers, func(i int) bool {
+		p := h.n.peerStatus(&h.n.env.peers[i])
 		return !p.Up || p.Condition.DiskError != ""
 	})
 }
 
-func (h valueHost) VotersUp() int { return h.n.latest().members.Intersect(h.n.upSet()).Len() }
+func (h valueHost) VotersUp() int { return h.n.env.latest().members.Intersect(h.n.env.upSet()).Len() }
 
-func (h valueHost) QuorumUp() bool { return h.n.hasQuorum(h.n.upSet()) }
+func (h valueHost) QuorumUp() bool { return h.n.env.hasQuorum(h.n.env.upSet()) }
 
 func (h valueHost) Send(to string, m *value.Message) {
 	t := MsgValue
 	if m.Kind.IsReply() {
 		t = MsgValueReply
 	}
-	if h.n.isRunning() {
-		h.n.send(&Message{Type: t, To: to, Value: m})
+	if h.n.env.isRunning() {
+		h.n.env.send(&Message{Type: t, To: to, Value: m})
 	}
 }
 
-func (h valueHost) HighWater(lock string) uint64 { return h.n.markOf(lock) }
+func (h valueHost) HighWater(lock string) uint64 { return h.n.member.markOf(lock) }
 
 func (h valueHost) HighestToken() uint64 {
-	highest := h.n.highWater.highest
-	for _, i := range h.n.latest().peers {
-		highest = max(highest, h.n.peers[i].highestToken)
+	highest := h.n.member.highWater.highest
+	for _, i := range h.n.env.latest().peers {
+		highest = max(highest, h.n.env.peers[i].highestToken)
 	}
 	return highest
 }
 
-func (h valueHost) Raise(mark uint64) { h.n.highWater.raise(mark) }
+func (h valueHost) Raise(mark uint64) { h.n.member.highWater.raise(mark) }
 
 func (h valueHost) Covers(ballot uint64) bool {
-	hw := &h.n.highWater
+	hw := &h.n.member.highWater
 	hw.reserveProposed(ballot)
-	if h.n.starting || !hw.mayAccept(ballot) {
+	if h.n.member.starting || !hw.mayAccept(ballot) {
 		return false
 	}
 	// The other voters and the next configuration learn of the ballot in this way. A new voter can
@@ -219,34 +219,34 @@ func (h valueHost) Covers(ballot uint64) bool {
 func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64) bool {
 	// No request has an ID without an incarnation, so a ballot never passes for a repeated Commit.
 	proposal := acceptedToken{token: ballot, from: from, id: RequestID{Counter: round}}
-	return h.n.accept(lock, proposal)
+	return h.n.member.accept(lock, proposal)
 }
 
 func (h valueHost) NextBallot(call, mark uint64) uint64 {
-	r := h.n.callers.byID[CallID(call)].local.req
+	r := h.n.requester.callers.byID[CallID(call)].local.req
 	ballot := max(r.highestToken(), mark) + 1
 	r.proposed = min(ballot, MaxToken)
 	return ballot
 }
 
 func (h valueHost) IncludesGranters(call, version uint64, voters []string) bool {
-	r := h.n.callers.byID[CallID(call)].local.req
-	i := slices.IndexFunc(h.n.layouts, func(l layout) bool { return l.Version == version })
-	return h.n.tokens.includesGranters(r, &h.n.layouts[i], h.n.numbersOf(voters))
+	r := h.n.requester.callers.byID[CallID(call)].local.req
+	i := slices.IndexFunc(h.n.env.layouts, func(l layout) bool { return l.Version == version })
+	return h.n.requester.tokens.includesGranters(r, &h.n.env.layouts[i], h.n.env.numbersOf(voters))
 }
 
 func (h valueHost) RequestAllGrants(call uint64) {
-	r := h.n.callers.byID[CallID(call)].local.req
+	r := h.n.requester.callers.byID[CallID(call)].local.req
 	r.refused = true
-	h.n.schedule(r)
+	h.n.requester.table.schedule(r)
 }
 
 func (h valueHost) Report(call, round uint64, result *value.Result) {
-	h.n.emit(Event{Type: EventValue, Call: CallID(call), Round: round, Value: result})
+	h.n.env.emit(Event{Type: EventValue, Call: CallID(call), Round: round, Value: result})
 	if result.Failure == value.Conflict {
 		// Another node has held the lock, so this lease has expired on the clocks of the members.
-		l := h.n.callers.byID[CallID(call)].local
-		h.n.callers.endLease(l, LossExpired, "")
-		h.n.endRequest(l.req)
+		l := h.n.requester.callers.byID[CallID(call)].local
+		h.n.requester.callers.endLease(l, LossExpired, "")
+		h.n.requester.endRequest(l.req)
 	}
 }

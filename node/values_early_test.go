@@ -149,7 +149,7 @@ func TestV7_MemberPromisesNoBallotBelowItsRecord(t *testing.T) {
 
 func TestV7_MemberThatWouldRefuseAReadPromisesNothing(t *testing.T) {
 	wantStory(t, 3, "full", func(c *cluster) string {
-		for i := range c.nodes["a"].cfg.Limits.Values {
+		for i := range c.nodes["a"].env.cfg.Limits.Values {
 			c.set("a", fmt.Sprint(i), value.Value{Data: "x"})
 		}
 		c.run(oneT / 2)
@@ -260,7 +260,7 @@ func waiterHasGrantOfC(t *testing.T) holder {
 	c.run(oneT / 16)
 	c.lockWith("y", lockL, CallOptions{Token: true})
 	c.run(oneT / 16)
-	if c.nodes["c"].markOf(lockL) <= c.nodes["a"].markOf(lockL) {
+	if c.nodes["c"].member.markOf(lockL) <= c.nodes["a"].member.markOf(lockL) {
 		t.Fatal("c has not accepted the proposal of y")
 	}
 	c.reset()

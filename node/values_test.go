@@ -218,7 +218,7 @@ func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 		c.syncing["b"], c.syncing["c"] = true, true
 		h.write(c.expiring("new", oneT), oneT/16)
 		reply := Message{
-			Type: MsgValueReply, From: "b", To: "a", FromIncarnation: c.nodes["b"].inc, Fingerprint: c.nodes["b"].fingerprint, TTL: oneT,
+			Type: MsgValueReply, From: "b", To: "a", FromIncarnation: c.nodes["b"].env.inc, Fingerprint: c.nodes["b"].env.fingerprint, TTL: oneT,
 			Cluster: late[0].Cluster, Directory: c.disks["b"].Membership.Directory, Version: 2,
 			Value: &value.Message{Kind: value.StoreReply, Round: late[0].Value.Round},
 		}
@@ -314,8 +314,8 @@ func (c *cluster) rivalWrite(data string) {
 func (c *cluster) requestAsClient(to string, request *value.Message) {
 	c.tb.Helper()
 	c.nodes[to].Step(c.clock(to), Message{
-		Type: MsgValue, From: "x", To: to, FromIncarnation: Incarnation{Start: 1}, Fingerprint: c.nodes[to].fingerprint,
-		Cluster: c.nodes[to].latest().Cluster, Value: request,
+		Type: MsgValue, From: "x", To: to, FromIncarnation: Incarnation{Start: 1}, Fingerprint: c.nodes[to].env.fingerprint,
+		Cluster: c.nodes[to].env.latest().Cluster, Value: request,
 	})
 	c.collect(to)
 }
@@ -394,8 +394,8 @@ func TestV6_ReadWaitsForTheWallClocks(t *testing.T) {
 		}
 		return pass
 	}
-	for i := range c.nodes["a"].peers {
-		c.nodes["a"].peers[i].wallAt = 0
+	for i := range c.nodes["a"].env.peers {
+		c.nodes["a"].env.peers[i].wallAt = 0
 	}
 	early := c.result("a", oneT/16, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceUser) })
 	c.filter = nil
@@ -445,7 +445,7 @@ func TestV8_ScanMergesThePagesOfAMajority(t *testing.T) {
 	c.start("a") // A scan does not wait for the end of the startup wait.
 	c.start("b")
 	c.start("client")
-	if got := c.list("client", value.SpaceUser); !slices.Equal(got, want[1:]) || !c.nodes["a"].starting {
+	if got := c.list("client", value.SpaceUser); !slices.Equal(got, want[1:]) || !c.nodes["a"].member.starting {
 		t.Errorf("got the values of %v, want those of %v during the startup wait", got, want[1:])
 	}
 	if got := c.list("client", value.SpaceJob); !slices.Equal(got, []string{"job"}) {
@@ -661,7 +661,7 @@ func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 	const seed = 1
 	random, c := rand.New(rand.NewPCG(seed, 0)), valueCluster(t, 3)
 	h := c.acquire("a", lockL)
-	number := func() uint64 { return []uint64{0, 1, c.nodes["b"].highWater.highest, MaxToken}[random.IntN(4)] }
+	number := func() uint64 { return []uint64{0, 1, c.nodes["b"].member.highWater.highest, MaxToken}[random.IntN(4)] }
 	for i := range 20 {
 		c.filter = func(m *Message) verdict {
 			if m.Value == nil {

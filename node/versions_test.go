@@ -27,10 +27,10 @@ func voterState(name string, c *membership.Configuration) *PersistentState {
 // write completes the node's outstanding write, and any writes that follow from it.
 func (s *solo) write(ok bool) {
 	s.tb.Helper()
-	if s.n.disk.writing == nil {
+	if s.n.env.disk.writing == nil {
 		s.tb.Fatal("no write is outstanding")
 	}
-	for s.n.disk.writing != nil {
+	for s.n.env.disk.writing != nil {
 		s.n.Written(s.now, ok)
 		s.take()
 	}
@@ -43,7 +43,7 @@ func newVoter(tb testing.TB) *solo {
 		cfg.PersistentState, cfg.Limits.TokenReserve = voterState("b", configuration(1, "abc")), 10
 	})
 	s.write(true)
-	s.waitWith(s.n.timing.startupWait, "a", "c")
+	s.waitWith(s.n.env.timing.startupWait, "a", "c")
 	return s
 }
 
@@ -114,10 +114,10 @@ func TestR37_NoRequestBeforeTheFirstConfigurationIsWritten(t *testing.T) {
 	s.lock(1, CallOptions{})
 	s.teach("a", configuration(1, "abc"))
 	s.wait(oneT / 8)
-	if sent := s.n.stats.Sent[MsgRequest]; sent != 0 {
+	if sent := s.n.env.stats.Sent[MsgRequest]; sent != 0 {
 		t.Errorf("the node sent %d Requests while it would drop the replies, want none", sent)
 	}
-	if s.write(true); s.n.stats.Sent[MsgRequest] == 0 {
+	if s.write(true); s.n.env.stats.Sent[MsgRequest] == 0 {
 		t.Error("the node sent no Request after it had written the configuration")
 	}
 }
@@ -127,7 +127,7 @@ func TestR37_RepliesBeforeTheFirstConfigurationAreNoSilence(t *testing.T) {
 	s.answer("b", Message{Type: MsgKeepAliveAck, Cluster: 1, Directory: 2})
 	s.wait(oneT / 8)
 	s.teach("a", configuration(1, "abc"))
-	if b, c := s.n.isUp(s.n.peer("b")), s.n.isUp(s.n.peer("c")); !b || c {
+	if b, c := s.n.env.isUp(s.n.env.peer("b")), s.n.env.isUp(s.n.env.peer("c")); !b || c {
 		t.Errorf("b, which has replied, is up: %v; c, which is silent, is up: %v", b, c)
 	}
 }
@@ -137,7 +137,7 @@ func TestR37_VotesOfAReplacedDirectoryAreForgotten(t *testing.T) {
 	s.answer("c", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
 	replaced := configuration(3, "abc")
 	replaced.Voters[2].Directory++
-	if s.teach("a", replaced); s.n.peer("c").majorityVote != 0 {
+	if s.teach("a", replaced); s.n.env.peer("c").majorityVote != 0 {
 		t.Error("the vote of the previous directory counts for the new one")
 	}
 }
@@ -164,14 +164,14 @@ func TestR39_MemberPausesItsTreeVotes(t *testing.T) {
 		vote    Vote
 	}{
 		{0, 1, VoteNone},
-		{s.n.timing.treeVoteGap - 1, 1, VoteNone},
+		{s.n.env.timing.treeVoteGap - 1, 1, VoteNone},
 		{1, 2, VoteNone},
-		{s.n.timing.sessionTimeout - 1, 2, VoteNone},
+		{s.n.env.timing.sessionTimeout - 1, 2, VoteNone},
 		{1, 2, VoteTree},
 	} {
 		s.waitWith(step.after, "a", "c", "d")
-		if m := s.renewal(); m.Version != step.version || m.Vote != step.vote || s.n.settled() != (step.vote == VoteTree) {
-			t.Fatalf("got version %d, vote %v and settled %v, want %+v", m.Version, m.Vote, s.n.settled(), step)
+		if m := s.renewal(); m.Version != step.version || m.Vote != step.vote || s.n.member.settled() != (step.vote == VoteTree) {
+			t.Fatalf("got version %d, vote %v and settled %v, want %+v", m.Version, m.Vote, s.n.member.settled(), step)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func TestR39_RemovedMemberGrantsUntilItNamesTheVersion(t *testing.T) {
 	s.teach("a", configuration(2, "ac"))
 	s.write(true)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
-	s.wait(s.n.timing.treeVoteGap)
+	s.wait(s.n.env.timing.treeVoteGap)
 	if m := s.one(s.request("y", 2, 1), "y", MsgNotReady); m.Reason != ReasonNotMember {
 		t.Errorf("got the reason %v, want %v", m.Reason, ReasonNotMember)
 	}
@@ -202,7 +202,7 @@ func TestR40_OnlyThePreviousVersionStillCounts(t *testing.T) {
 func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
 	s := newVersionedClient(t, configuration(1, "abcdefg"), configuration(2, "abcdefgh"))
 	s.answer("e", Message{Type: MsgKeepAliveAck, Version: 1, Vote: VoteTree})
-	if s.grantUnder(1, "dba"); s.n.locals[lockL].lease == nil || s.acquired(1) {
+	if s.grantUnder(1, "dba"); s.n.requester.table.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	if s.grantUnder(1, "e"); !s.acquired(1) {
@@ -215,7 +215,7 @@ func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
 func newSplitClient(tb testing.TB) *solo {
 	tb.Helper()
 	s := newVersionedClient(tb, configuration(1, "abcde"))
-	s.n.timing = newTiming(testTTL, 200_000)
+	s.n.env.timing = newTiming(testTTL, 200_000)
 	for _, name := range letters(5) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Version: 1})
 	}
@@ -230,7 +230,7 @@ func TestR19_CallerWaitsWhileMembersNameDifferentVersions(t *testing.T) {
 	s := newSplitClient(t)
 	s.grantUnder(2, "be")
 	s.grantUnder(1, "ad")
-	if s.n.locals[lockL].lease == nil {
+	if s.n.requester.table.locals[lockL].lease == nil {
 		t.Fatal("the request does not hold the lock under version 1")
 	}
 	s.now = s.now.Add(oneT / 4)
@@ -250,7 +250,7 @@ func TestR19_RenewalEndsTheWaitOfACaller(t *testing.T) {
 	for _, name := range letters(5) {
 		s.answer(name, Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Version: 1, Echo: s.now.Add(-oneT / 2)})
 	}
-	if s.n.locals[lockL].lease == nil || s.acquired(1) {
+	if s.n.requester.table.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	for _, name := range letters(5) {
@@ -277,14 +277,14 @@ func TestR19_LeaseUnderTheNewVersionNeedNotOutlastTheSwitch(t *testing.T) {
 // so the lease rests on replies under version 1 that nobody renews.
 func TestR19_MajorityVotesUnderTheNewVersionDoNotEndTheWait(t *testing.T) {
 	s := newVersionedClient(t, configuration(1, "abcdefgh"))
-	s.n.timing = newTiming(testTTL, 200_000)
+	s.n.env.timing = newTiming(testTTL, 200_000)
 	for _, name := range letters(8) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Version: 1, Vote: VoteMajority})
 	}
 	s.now = s.now.Add(oneT / 4)
 	s.teach("a", configuration(2, "abcdefg"))
 	s.grantUnder(2, "cefg")
-	if s.grantUnder(1, "abdh"); s.n.locals[lockL].lease == nil || s.acquired(1) {
+	if s.grantUnder(1, "abdh"); s.n.requester.table.locals[lockL].lease == nil || s.acquired(1) {
 		t.Error("want that the request holds the lock, and that its caller still waits")
 	}
 }
@@ -299,7 +299,7 @@ func TestR19_CallerWaitsForADeadlineThatOutlastsTheLongestRoundTrip(t *testing.T
 	for _, name := range []string{"a", "b", "d"} {
 		s.grant(name, 1)
 	}
-	if s.n.locals[lockL].lease == nil || s.acquired(1) {
+	if s.n.requester.table.locals[lockL].lease == nil || s.acquired(1) {
 		t.Fatal("want that the request holds the lock, and that its caller still waits")
 	}
 	if s.answer("e", Message{Type: MsgKeepAliveAck, Vote: VoteTree}); !s.acquired(1) {
@@ -329,7 +329,7 @@ func TestR43_DistantMemberIsNotBehind(t *testing.T) {
 	s := newSplitClient(t)
 	s.now = s.now.Add(oneT*6/10 + oneT/8)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Version: 1, Echo: s.now.Add(-oneT / 8)})
-	if s.n.isBehind(s.n.peer("a")) {
+	if s.n.env.isBehind(s.n.env.peer("a")) {
 		t.Error("a healthy member with a round trip of T/8 counts as behind")
 	}
 }
@@ -344,7 +344,7 @@ func TestR43_MemberWithASlowClockIsNotBehind(t *testing.T) {
 	}{{oneT * 6 / 10, false}, {oneT * 65 / 100, true}} {
 		s.now = learned.Add(tt.after)
 		s.answer("a", Message{Type: MsgKeepAliveAck, Version: 1})
-		if got := s.n.isBehind(s.n.peer("a")); got != tt.behind {
+		if got := s.n.env.isBehind(s.n.env.peer("a")); got != tt.behind {
 			t.Errorf("%d ns after the change: behind = %v, want %v", tt.after, got, tt.behind)
 		}
 	}
@@ -355,10 +355,10 @@ func TestR41_TokensStayBelowTheWrittenCeiling(t *testing.T) {
 	if m := s.commit(100); m.Accepted || m.HighWater != 100 {
 		t.Fatalf("got %v, want a refusal with the ceiling of the previous process", &m)
 	}
-	if m := s.commit(105); !m.Accepted || s.n.disk.writing != nil {
-		t.Fatalf("got %v and the write %v, want an acceptance without a write", &m, s.n.disk.writing)
+	if m := s.commit(105); !m.Accepted || s.n.env.disk.writing != nil {
+		t.Fatalf("got %v and the write %v, want an acceptance without a write", &m, s.n.env.disk.writing)
 	}
-	if m := s.commit(106); !m.Accepted || s.n.disk.writing.Ceiling != 116 {
+	if m := s.commit(106); !m.Accepted || s.n.env.disk.writing.Ceiling != 116 {
 		t.Fatalf("got %v, want an acceptance and a write of the ceiling 116 ahead of time", &m)
 	}
 	if m := s.commit(111); m.Accepted {
@@ -381,7 +381,7 @@ func TestR41_CeilingCatchesUpWithAVoterThatIsFarAhead(t *testing.T) {
 	const mark = 1 << 51 // This is about the wall clock in microseconds.
 	s := newVoter(t)
 	for range 20 {
-		if s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: mark}); s.n.disk.writing != nil {
+		if s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: mark}); s.n.env.disk.writing != nil {
 			s.write(true)
 		}
 	}
@@ -432,7 +432,7 @@ func TestR43_NothingIsUsedBeforeItIsWritten(t *testing.T) {
 	if m := s.renewal(); m.Version != 1 || m.Vote != VoteTree || !s.n.Status(s.now).DiskFailing {
 		t.Fatalf("after a failed write, got version %d and vote %v, want version 1 with a vote and a warning", m.Version, m.Vote)
 	}
-	s.wait(2 * s.n.timing.retry)
+	s.wait(2 * s.n.env.timing.retry)
 	if s.write(true); s.n.Configuration().Version != 2 || s.n.Status(s.now).DiskFailing {
 		t.Errorf("after the second write, the member uses %v", s.n.Configuration())
 	}
@@ -451,7 +451,7 @@ func TestR45_StartupWaitUsesTheLongerTTL(t *testing.T) {
 	}
 	s.wait(1)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
-	if s.write(true); s.n.PersistentState().StartupWait != s.n.timing.startupWait {
+	if s.write(true); s.n.PersistentState().StartupWait != s.n.env.timing.startupWait {
 		t.Error("the next process would still wait for the longer TTL")
 	}
 }

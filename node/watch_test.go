@@ -70,7 +70,7 @@ func TestR63_WatchedLockIsNotCached(t *testing.T) {
 	c, call := watchedCluster(t, 3)
 	for range 2 * DefaultLimits().CacheAfter {
 		c.unlock("x", call)
-		if c.nodes["x"].cached > 0 {
+		if c.nodes["x"].requester.table.cached > 0 {
 			t.Fatal("the lock is cached")
 		}
 		call = c.lock("x", lockL)
@@ -119,8 +119,8 @@ func TestR61_MembersForgetAWatch(t *testing.T) {
 	c, _ := watchedCluster(t, 3)
 	c.nodes["w"].Unwatch(c.clock("w"), lockL)
 	c.run(oneT + oneT/4)
-	if n := c.nodes["a"]; len(n.watchTable.watched) > 0 || len(n.byName["w"][0].watches) > 0 {
-		t.Errorf("member a still serves the watches %q", sortedKeys(n.watchTable.watched))
+	if n := c.nodes["a"]; len(n.member.watchTable.watched) > 0 || len(n.member.sessions.byName["w"][0].watches) > 0 {
+		t.Errorf("member a still serves the watches %q", sortedKeys(n.member.watchTable.watched))
 	}
 }
 
@@ -193,7 +193,7 @@ func TestR32_WatchesAreLimited(t *testing.T) {
 			t.Fatalf("watch %d: got %v", i+1, got)
 		}
 	}
-	if got := len(s.n.byName["x"][0].watches); got != 2*MaxWatches {
+	if got := len(s.n.member.sessions.byName["x"][0].watches); got != 2*MaxWatches {
 		t.Errorf("the member serves %d watches of one node, want %d", got, 2*MaxWatches)
 	}
 }

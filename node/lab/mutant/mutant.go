@@ -6,7 +6,7 @@
 // method then begins with a faulty copy of its body:
 //
 //	func (mb *member) vote() Vote {
-//		if mb.cfg.Mutant == "NoVoteSilence" {
+//		if mb.env.cfg.Mutant == "NoVoteSilence" {
 //			// The body, with the edits of that mutant.
 //		}
 //		// The unchanged body.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/treequorum/dmutex/node/lab/srcedit"
 )
@@ -45,7 +46,7 @@ func instrument(src *source, catalog, always string) error {
 				errs = append(errs, fmt.Errorf("%s: %w", m.name, err))
 				continue
 			}
-			enabled := fmt.Sprintf("%s.cfg.Mutant == %q", d.receiver, m.name)
+			enabled := fmt.Sprintf("%s%s.Mutant == %q", d.receiver, configPath(t.name), m.name)
 			if m.name == always {
 				enabled = "true"
 			}
@@ -53,4 +54,12 @@ func instrument(src *source, catalog, always string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// configPath returns the fields that lead from the receiver of a method to its Config.
+func configPath(method string) string {
+	if strings.HasPrefix(method, "node.") && !strings.HasPrefix(method, "node.environment.") {
+		return ".env.cfg"
+	}
+	return ".cfg"
 }

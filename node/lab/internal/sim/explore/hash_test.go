@@ -240,7 +240,7 @@ func days(h *hasher, v reflect.Value) { h.add(uint64(v.Int() / day)) }
 // the form "type.field".
 func hashRules() map[string]visit {
 	rules := map[string]visit{
-		"hybridClock.clock": clock,
+		"hybridClock.highest": clock,
 		"Message.Timestamp": clock,
 		// Only restarted members have wall clocks that are behind, by a day.
 		"Message.Wall":              days,
@@ -252,7 +252,7 @@ func hashRules() map[string]visit {
 		"request.local":             nameOf,
 		"lockState.grants":          requestsOf,
 		"lockState.queue":           requestsOf,
-		"shared.learnedAt":          ahead,
+		"environment.learnedAt":          ahead,
 		"informed.until":            ahead,
 		// Packages membership and value keep their instants as plain numbers.
 		"Machine.greetedAt": ahead, "Machine.foundAfter": ahead, "Machine.retryAfter": ahead, "proposer.next": ahead,
@@ -276,13 +276,13 @@ func hashRules() map[string]visit {
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
 	skip("lockState.inline", "member.freeLocks", "member.freeRequests")
-	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
+	skip("member.env", "sessionTable.env", "highWater.env", "admin.env", "admin.node")
 	skip("Machine.host")
-	skip("requester.shared", "requestTable.shared", "lockCache.shared", "lockCache.table")
-	skip("heartbeat.shared", "heartbeat.table", "heartbeat.validity")
-	skip("callTable.shared", "callTable.table", "callTable.validity", "requester.tokens")
+	skip("requester.env", "requestTable.env", "lockCache.env", "lockCache.table")
+	skip("heartbeat.env", "heartbeat.table", "heartbeat.validity")
+	skip("callTable.env", "callTable.table", "callTable.validity", "requester.tokens")
 	// These fields are only displayed, and decide nothing.
-	skip("queuedRequest.queuedAt", "caller.calledAt", "shared.stats")
+	skip("queuedRequest.queuedAt", "caller.calledAt", "environment.stats")
 	skip("peer.unreachableAt", "peer.lastKeepAlive", "peer.unreachableFor", "Message.UnreachableAt")
 	skip("peer.reported", "Message.Condition")
 	skip("member.holderLog", "queuedRequest.leaseBegan", "queuedRequest.older", "queuedRequest.newer")
@@ -290,7 +290,7 @@ func hashRules() map[string]visit {
 	skip("requestTable.free", "requestTable.scheduled", "requester.validity")
 	skip("peerTable.nearest", "peerTable.weights", "outbox.out", "outbox.tracer")
 	// These fields are constant, or follow from other fields.
-	skip("shared.cfg", "shared.timing", "shared.pacedTiming", "shared.fingerprint", "shared.published", "Machine.placeholder")
+	skip("environment.cfg", "environment.timing", "environment.pacedTiming", "environment.fingerprint", "environment.published", "Machine.placeholder")
 	skip("requestTable.deadlines", "request.deadline", "requestTable.standbys", "peer.requests", "request.tally")
 	skip("peerTable.index", "peerTable.self", "layout.trees", "layout.peers")
 	// Timers are hashed through the heap, where only their order matters.

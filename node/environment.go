@@ -8,10 +8,10 @@ import (
 	"github.com/treequorum/dmutex/node/value"
 )
 
-// shared is the state that both roles of a node use: the configuration, the time, what is known
+// environment is the state that both roles of a node use: the configuration, the time, what is known
 // about each member, and the pending output. It contains neither the node's grants nor its
 // requests.
-type shared struct {
+type environment struct {
 	cfg    Config // The settings at the start, with default limits filled in.
 	timing timing
 	// The durations for a TTL of timing.pace. They apply while rare KeepAlives would delay a call.
@@ -27,12 +27,12 @@ type shared struct {
 	stalled bool    // The process was paused for a long time before the current step.
 	closed  bool    // The node was shut down and refuses new calls.
 	stopped bool    // The node ignores all messages: it was replaced, or it left a lease behind.
-	hybridClock
+	clock   hybridClock
 
 	peerTable
 	peerTimer peerTimer
 	reexamine bool // A peer's state has changed, so all requests must be examined again.
-	rest
+	rest      rest
 
 	membership *membership.Machine // Decides the configurations.
 	layouts    []layout            // The current configuration, and possibly the previous one (R40).
@@ -57,73 +57,73 @@ type shared struct {
 }
 
 // init initializes everything but membership and values. It copies cfg.
-func (sh *shared) init(cfg *Config, now Instant, wall int64) {
-	*sh = shared{
-		cfg:         *cfg,
-		inc:         cfg.Incarnation,
-		now:         now,
-		outbox:      outbox{tracer: cfg.Tracer},
-		hybridClock: hybridClock{wallOffset: wall - int64(now)},
+func (env *environment) init(cfg *Config, now Instant, wall int64) {
+	*env = environment{
+		cfg:    *cfg,
+		inc:    cfg.Incarnation,
+		now:    now,
+		outbox: outbox{tracer: cfg.Tracer},
+		clock:  hybridClock{wallOffset: wall - int64(now)},
 	}
-	sh.agreedOffset = sh.wallOffset
-	sh.horizonOffset = sh.wallOffset
-	sh.cfg.Limits = cfg.Limits.orDefault()
-	sh.cfg.Log.Records = nil
+	env.clock.agreedOffset = env.clock.wallOffset
+	env.clock.horizonOffset = env.clock.wallOffset
+	env.cfg.Limits = cfg.Limits.orDefault()
+	env.cfg.Log.Records = nil
 	if cfg.PersistentState != nil {
-		sh.disk = disk{present: true, written: *cfg.PersistentState}
+		env.disk = disk{present: true, written: *cfg.PersistentState}
 		if cfg.PersistentState.Membership.Directory == 0 {
-			sh.disk.anonymousUntil = forever
+			env.disk.anonymousUntil = forever
 		}
 	}
-	sh.fingerprint = sh.cfg.fingerprint()
-	sh.deriveTiming()
+	env.fingerprint = env.cfg.fingerprint()
+	env.deriveTiming()
 }
 
 // isRunning reports whether the node is neither closed nor stopped.
-func (sh *shared) isRunning() bool { return !sh.closed && !sh.stopped }
+func (env *environment) isRunning() bool { return !env.closed && !env.stopped }
 
 // send fills in the header of a message and queues the message. A message to this node itself is
 // handled in the same step, and never appears in the output.
-func (sh *shared) send(m *Message) {
-	m.From = sh.cfg.Name
-	m.FromIncarnation = sh.inc
-	m.Fingerprint = sh.fingerprint
-	if sh.membership.CanVote() {
-		m.TTL = sh.timing.ttl
+func (env *environment) send(m *Message) {
+	m.From = env.cfg.Name
+	m.FromIncarnation = env.inc
+	m.Fingerprint = env.fingerprint
+	if env.membership.CanVote() {
+		m.TTL = env.timing.ttl
 	}
-	m.Timestamp = sh.nextTimestamp(sh.now)
-	m.Directory = sh.membership.Self().Directory
-	m.Cluster = sh.latest().Cluster
-	m.Version = sh.latest().Version
+	m.Timestamp = env.clock.nextTimestamp(env.now)
+	m.Directory = env.membership.Self().Directory
+	m.Cluster = env.latest().Cluster
+	m.Version = env.latest().Version
 	if m.Type.FromMember() {
-		m.Version = sh.named // R38
+		m.Version = env.named // R38
 	}
-	if sh.tracer != nil {
-		sh.tracer.Sent(*m)
+	if env.tracer != nil {
+		env.tracer.Sent(*m)
 	}
-	if m.To == sh.cfg.Name {
-		sh.inbox = append(sh.inbox, *m)
+	if m.To == env.cfg.Name {
+		env.inbox = append(env.inbox, *m)
 		return
 	}
-	sh.stats.Sent[m.Type]++
-	sh.out.Messages = append(sh.out.Messages, *m)
+	env.stats.Sent[m.Type]++
+	env.out.Messages = append(env.out.Messages, *m)
 }
 
 // grantsTo reports whether this node acts as a member for the named node. A standalone node grants
 // only to itself: it skips the startup wait (R13), which is safe only because all of its lock
 // holders die with its process.
-func (sh *shared) grantsTo(name string) bool {
-	if sh.cfg.Standalone && name != sh.cfg.Name {
+func (env *environment) grantsTo(name string) bool {
+	if env.cfg.Standalone && name != env.cfg.Name {
 		return false
 	}
-	return sh.isVoter
+	return env.isVoter
 }
 
 // outbox collects the output of a node until Core.TakeOutput is called.
 type outbox struct {
-	out       Output
+	out     Output
 	verbose bool   // Core.SetVerbose has enabled the events that trace requests and grants.
-	tracer    Tracer // The value of Config.Tracer.
+	tracer  Tracer // The value of Config.Tracer.
 }
 
 // emit queues an event for Core.TakeOutput.
