@@ -285,8 +285,8 @@ func checkRequests(n *Core) error {
 	for i, r := range n.requester.table.requests {
 		states[r.state]++
 		l := r.local
-		if r.index != i || l == nil || l.req != r || n.requester.table.locals[l.name] != l {
-			return fmt.Errorf("request %d says that it is %d, local %v", i, r.index, l)
+		if r.entry.index != i || l == nil || l.req != r || n.requester.table.locals[l.name] != l {
+			return fmt.Errorf("request %d says that it is %d, local %v", i, r.entry.index, l)
 		}
 		for _, c := range append(slices.Clone(l.queue), l.lease) {
 			if c != nil && c.semaphore == nil {
@@ -316,16 +316,16 @@ func checkRequest(n *Core, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
-	case r.expired && r.postponed && n.requester.table.pacer.pos != 0: // R56
+	case r.entry.expired && r.entry.postponed && n.requester.table.pacer.pos != 0: // R56
 		return nil
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
-	case r.state == requestCached && (r.contended() || r.announced):
+	case r.state == requestCached && (r.contended() || r.cache.announced):
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.env.now):
 		return errors.New("I2: a lease is kept after its deadline")
-	case l.lease != nil && (r.deadline.pos == 0 || r.promised < r.deadline.at), l.lease == nil && r.deadline.pos != 0:
-		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, r.deadline.at)
+	case l.lease != nil && (r.entry.deadline.pos == 0 || r.promised < r.entry.deadline.at), l.lease == nil && r.entry.deadline.pos != 0:
+		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, r.entry.deadline.at)
 	case l.lease != nil && !isListed(n, l.lease):
 		return errors.New("the lease is of no call")
 	case r.timer.pos == 0 && (n.requester.table.pacer.pos == 0 || !slices.Contains(n.requester.table.pacer.backlog, r)): // R56
@@ -359,7 +359,7 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"entries":  func(n *Core) { delete(n.member.locks[lockL].grants[0].session.requests, lockL) },
 		"wishes":   func(n *Core) { n.member.majorityRequests++ },
 		"marks":    func(n *Core) { n.member.highWater.base = n.member.highWater.highest + 1 },
-		"position": func(n *Core) { n.requester.table.requests[0].index = 3 },
+		"position": func(n *Core) { n.requester.table.requests[0].entry.index = 3 },
 		"lease":    func(n *Core) { n.requester.table.requests[0].state = requestHolding },
 		"calls":    func(n *Core) { n.requester.callers.byID[99] = &caller{} },
 		"peers":    func(n *Core) { n.env.peers[0].id = 7 },

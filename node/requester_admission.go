@@ -54,7 +54,7 @@ func (ct *callTable) notifyQueued(r *request) {
 		return
 	}
 	silent := r.targets.Filter(func(i int) bool { return r.progress[i].number == 0 && r.progress[i].queuedAt == 0 })
-	allReplied := silent.Empty() && r.noQuorumSince == 0
+	allReplied := silent.Empty() && r.quorumLoss.since == 0
 	if l.lease == nil && !allReplied && !ct.env.hasQuorum(r.targets.Minus(silent)) {
 		return
 	}

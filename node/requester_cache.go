@@ -19,6 +19,13 @@ type lockCache struct {
 	streaks map[hash]int // The number of consecutive uncontended requests, by streakKey.
 }
 
+// cacheState decides whether the lock of a request may be cached, and for how long (R51).
+type cacheState struct {
+	announced bool    // A member was notified that the request holds the lock.
+	reused    bool    // A Lock call has reused the grants of an earlier call.
+	until     Instant // When the cached lock is released.
+}
+
 // streakKey stands for the name of a lock in the streaks. A name would keep alive the caller's
 // memory that it is part of, such as a request line. A collision only caches a lock too early.
 func streakKey(lock string) hash {
@@ -34,9 +41,9 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	case len(r.local.queue) > 0, r.contended(), lc.table.cached >= maxCached:
 		return false
 	// Members believe that the lock is held, and would fail other nodes' TryLock calls.
-	case r.announced:
+	case r.cache.announced:
 		return false
-	case r.reused:
+	case r.cache.reused:
 		return true
 	}
 	key := streakKey(r.local.name)
@@ -53,8 +60,8 @@ func (lc *lockCache) shouldCache(r *request) bool {
 // releases them if no call arrives (R51).
 func (lc *lockCache) add(r *request) {
 	lc.table.setState(r, requestCached)
-	r.cachedUntil = lc.env.now.Add(cmp.Or(lc.env.cfg.Limits.CacheTime, lc.env.timing.cache))
-	lc.env.timers.set(r, r.cachedUntil)
+	r.cache.until = lc.env.now.Add(cmp.Or(lc.env.cfg.Limits.CacheTime, lc.env.timing.cache))
+	lc.env.timers.set(r, r.cache.until)
 }
 
 // advanceCached gives a cached lock to a new caller, or releases the lock when its time is up (R51).
@@ -64,13 +71,13 @@ func (rq *requester) advanceCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
 		if d := rq.validity.deadlines(r); d.until > rq.env.now && !r.local.queue[0].longHold {
-			r.reused = true
+			r.cache.reused = true
 			rq.hold(r, d)
 		} else {
 			rq.endRequest(r)
 		}
-	case rq.env.now >= r.cachedUntil:
-		if !r.reused {
+	case rq.env.now >= r.cache.until:
+		if !r.cache.reused {
 			delete(rq.cache.streaks, streakKey(r.local.name))
 		}
 		rq.endRequest(r)

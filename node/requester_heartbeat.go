@@ -157,6 +157,13 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 	}
 }
 
+// fallback records whether a request relies on majorities instead of tree quorums (R33).
+type fallback struct {
+	wanted     bool    // The request asks the members to vote for majorities.
+	used       bool    // The lease has depended on a majority, and may still do so.
+	treeLostAt Instant // When the request last found no tree quorum up.
+}
+
 // updateVoteRequest decides whether a request needs the members to support the fallback in which
 // any majority can grant a lock (R33).
 //
@@ -167,22 +174,22 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 // A holder also asks if its lease depends on the fallback although a tree quorum is up. Another
 // node has requested those votes, and that node may stop requesting them at any time.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
-	if r.ttl != 0 && !hb.env.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
+	if r.ttl.duration != 0 && !hb.env.hasQuorum(up) { // No vote can help a TTL that is too short for the links.
 		up = hb.env.upSet()
 	}
 	linger := hb.env.timingOf(r).majorityLinger
 	switch {
 	case !hb.env.treeOf(r, hb.env.latest()).Contains(hb.env.latest().ranks(up)):
-		r.treeLostAt = hb.env.now
+		r.fallback.treeLostAt = hb.env.now
 		hb.lingerUntil = max(hb.lingerUntil, hb.env.now.Add(linger))
 		hb.requestVotes(r)
-	case !r.wantsVotes && !r.byMajority:
+	case !r.fallback.wanted && !r.fallback.used:
 	case r.state != requestHolding:
-		if hb.env.now >= r.treeLostAt.Add(linger) {
+		if hb.env.now >= r.fallback.treeLostAt.Add(linger) {
 			hb.endVoteRequest(r)
 		}
 	case hb.validity.holdsByTree(r, up):
-		r.byMajority = false
+		r.fallback.used = false
 		hb.endVoteRequest(r)
 	default:
 		hb.requestVotes(r)
@@ -193,10 +200,10 @@ func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 // go out before any Request. Otherwise the reply to the Request would renew the member's promise to
 // support tree quorums, and the member could not switch until that promise expired (R14).
 func (hb *heartbeat) requestVotes(r *request) {
-	if r.wantsVotes {
+	if r.fallback.wanted {
 		return
 	}
-	r.wantsVotes = true
+	r.fallback.wanted = true
 	hb.votesWanted++
 	if !hb.askedMajority {
 		hb.sendKeepAlives()
@@ -207,8 +214,8 @@ func (hb *heartbeat) requestVotes(r *request) {
 // endVoteRequest records that a request no longer needs the fallback in which any majority of
 // members can grant a lock.
 func (hb *heartbeat) endVoteRequest(r *request) {
-	if r.wantsVotes {
-		r.wantsVotes = false
+	if r.fallback.wanted {
+		r.fallback.wanted = false
 		hb.votesWanted--
 	}
 }

@@ -37,6 +37,16 @@ type Announcement struct {
 	Token uint64 // The fencing token of the lease, or zero.
 }
 
+// holderReport is what a request reports to the members about its holder (R63).
+type holderReport struct {
+	watched      bool         // A member has reported that some node watches the lock.
+	announcement Announcement // What the members should know about the request's long lease.
+	// outcome describes the end of the request's long lease, which its Release carries. If the
+	// previous request has ended without a Release, outcome describes that request's lease instead,
+	// and the Requests carry it (R69).
+	outcome Outcome
+}
+
 // Explain sets the outcome that the members receive when a call unlocks its lease. The default is
 // [OutcomeReleased]. The texts must be printable and within their limits. Explain does nothing if
 // the call holds no lease.
@@ -55,9 +65,9 @@ func (c *caller) longAt() Instant { return c.since.Add(LongLeaseAge) }
 // updateAnnouncement computes what the members should know about the lease of a holding request.
 func (r *request) updateAnnouncement(now Instant) {
 	l := r.local
-	r.announcement = Announcement{Long: l.lease.hasLongLease(now)}
-	if r.announcement.Long && l.commit.done {
-		r.announcement.Token = l.commit.token
+	r.holder.announcement = Announcement{Long: l.lease.hasLongLease(now)}
+	if r.holder.announcement.Long && l.commit.done {
+		r.holder.announcement.Token = l.commit.token
 	}
 }
 
@@ -66,6 +76,6 @@ func (r *request) updateAnnouncement(now Instant) {
 func (rq *requester) needsRequest(r *request, i int) bool {
 	pr := &r.progress[i]
 	// A member that has restarted learns of the lease with its next grant.
-	unconfirmed := r.announcement.Long && pr.confirmed != r.announcement && pr.inc == rq.env.peers[i].inc
+	unconfirmed := r.holder.announcement.Long && pr.confirmed != r.holder.announcement && pr.inc == rq.env.peers[i].inc
 	return unconfirmed || rq.validity.grantExpiry(r, i) <= rq.env.now || rq.reclaimedVersion(r, i) != 0
 }

@@ -25,13 +25,13 @@ type pacer struct {
 // schedulePaced postpones the request to a later interval.
 func (rt *requestTable) schedulePaced(r *request) {
 	p := &rt.pacer
-	paced := r.state == requestHolding || r.expired
+	paced := r.state == requestHolding || r.entry.expired
 	switch {
-	case r.postponed, r.scheduled:
+	case r.entry.postponed, r.entry.scheduled:
 	case !paced, len(p.backlog) == 0 && rt.takeFromBatch():
 		rt.schedule(r)
 	default:
-		r.postponed = true
+		r.entry.postponed = true
 		p.backlog = append(p.backlog, r)
 		rt.env.timers.setEarlier(p, p.intervalEnd)
 	}
@@ -70,8 +70,8 @@ func (rt *requestTable) scheduleNextBatch() {
 			rt.schedule(rt.requests[p.unvisited])
 			continue
 		}
-		if r := p.backlog[0]; r.postponed { // The flag is cleared if the request has ended.
-			r.postponed = false
+		if r := p.backlog[0]; r.entry.postponed { // The flag is cleared if the request has ended.
+			r.entry.postponed = false
 			rt.schedule(r)
 		}
 		p.backlog = p.backlog[1:]

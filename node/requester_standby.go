@@ -11,17 +11,17 @@ package node
 // noteStandby makes a waiting request a standby once it has been contended for long enough (R53).
 // The node then stops the frequent KeepAlives that follow the end of an earlier request.
 func (rq *requester) noteStandby(r *request) {
-	if r.standby || !r.contended() || rq.env.now < r.contendedAt.Add(rq.env.timingOf(r).standbyAfter) {
+	if r.contention.standby || !r.contended() || rq.env.now < r.contention.since.Add(rq.env.timingOf(r).standbyAfter) {
 		return
 	}
-	r.standby = true
+	r.contention.standby = true
 	rq.heartbeat.activeUntil = 0
 }
 
 // isQuiet reports whether the request is a standby that only waits for other requests to end (R53).
 // It needs prompt replies again if a tree quorum is not up, or as soon as one member grants it.
 func (r *request) isQuiet() bool {
-	if !r.standby || r.state != requestWaiting || r.wantsVotes || r.noQuorumSince != 0 {
+	if !r.contention.standby || r.state != requestWaiting || r.fallback.wanted || r.quorumLoss.since != 0 {
 		return false
 	}
 	for i := range r.targets.All() {
@@ -52,7 +52,7 @@ func (rq *requester) quietRetryAt(r *request, sent Instant) Instant {
 // lease relies on votes that might expire before the remaining grants arrive (R53). The standby
 // would lose its place in that case (R23).
 func (rq *requester) awaitsMajority(r *request, until Instant) bool {
-	if !r.standby || until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
+	if !r.contention.standby || until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
 		return false
 	}
 	return rq.validity.validGrants(r, rq.env.now).Len() < rq.env.latest().majority()

@@ -22,6 +22,14 @@ func (env *environment) membersHaveDirectories() bool {
 	return !env.latest().Fixed()
 }
 
+// proposals records the fencing tokens that a request has proposed.
+type proposals struct {
+	proposed    uint64 // The highest fencing token proposed under the request's ID.
+	early       uint64 // The early proposal (R66). It is zero once any token was delivered.
+	earlyBallot uint64 // The early proposal while a writer can use it as a ballot, or zero.
+	refused     bool   // A member has refused a proposal or a ballot.
+}
+
 // committer obtains fencing tokens for leases (R27). It proposes a token above every token that
 // members have reported for the lock, and delivers the token once a majority of members has
 // accepted it. The member's side is in member_highwater.go. requester_token_early.go can save that
@@ -67,7 +75,7 @@ func (tc *committer) requestToken(c *caller) {
 // highestToken returns the highest token that the request has proposed, or that a Grant in hand has
 // reported.
 func (r *request) highestToken() uint64 {
-	highest := r.proposed
+	highest := r.token.proposed
 	for i := range r.progress {
 		if pr := &r.progress[i]; pr.number != 0 {
 			highest = max(highest, pr.highWater)
@@ -82,7 +90,7 @@ func (r *request) highestToken() uint64 {
 // Only a faulty member can drive a lock's tokens up to MaxToken. Tokens must never wrap around, so
 // the lock then continues to work without tokens.
 func (tc *committer) propose(r *request, mark uint64) {
-	mark = max(r.proposed, mark)
+	mark = max(r.token.proposed, mark)
 	if mark >= MaxToken {
 		r.local.commit = tokenCommit{}
 		tc.env.emit(Event{
@@ -93,8 +101,8 @@ func (tc *committer) propose(r *request, mark uint64) {
 		})
 		return
 	}
-	r.proposed = mark + 1
-	r.local.commit = tokenCommit{active: true, token: r.proposed}
+	r.token.proposed = mark + 1
+	r.local.commit = tokenCommit{active: true, token: r.token.proposed}
 }
 
 // advance delivers the token that the lease has requested once a proposal is committed. Until
@@ -106,11 +114,11 @@ func (tc *committer) advance(r *request) {
 	}
 	switch {
 	case tc.isCommittedEarly(r):
-		tc.deliver(r, r.early)
+		tc.deliver(r, r.token.early)
 	case tc.isCommitted(r):
 		tc.deliver(r, c.token)
 	default:
-		r.earlyBallot = 0 // The Commits raise the marks above that ballot.
+		r.token.earlyBallot = 0 // The Commits raise the marks above that ballot.
 		tc.sendCommits(r)
 	}
 }
@@ -119,7 +127,7 @@ func (tc *committer) advance(r *request) {
 // token, so it must not use the early proposal (R67).
 func (tc *committer) deliver(r *request, token uint64) {
 	r.local.commit = tokenCommit{done: true, token: token}
-	r.early = 0
+	r.token.early = 0
 	tc.env.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: token})
 }
 
@@ -146,8 +154,8 @@ func (tc *committer) sendCommits(r *request) {
 // (R27). It should also do so after a refusal, because a member that grants other nodes keeps
 // accepting their early proposals.
 func (tc *committer) needsGrants(r *request) bool {
-	if r.refused || !r.local.commit.active {
-		return r.refused
+	if r.token.refused || !r.local.commit.active {
+		return r.token.refused
 	}
 	var able quorum.Set
 	for i := range r.progress {
@@ -247,7 +255,7 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 		// has evicted the lock's mark since (R32). A new proposal could meet the same fate forever.
 		return
 	case m.HighWater >= m.Token:
-		r.refused = true
+		r.token.refused = true
 		tc.propose(r, m.HighWater)
 	default:
 		// The member has yet to raise its ceiling (R41).

@@ -53,7 +53,7 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 
 // isCommittedEarly reports whether the early proposal of a request is committed (R67).
 func (tc *committer) isCommittedEarly(r *request) bool {
-	return r.early != 0 && !tc.earlyQuorum(r, quorum.All(len(tc.env.peers))).Empty()
+	return r.token.early != 0 && !tc.earlyQuorum(r, quorum.All(len(tc.env.peers))).Empty()
 }
 
 // earlyQuorum returns the members in s that have accepted the early proposal, or no members if
@@ -80,8 +80,8 @@ func (tc *committer) earlyQuorum(r *request, s quorum.Set) quorum.Set {
 // It returns no promises if they do not commit the proposal. Only the first call for a request
 // returns any, because a ballot must have one writer (V7 of package value).
 func (tc *committer) takePromises(r *request) (ballot uint64, promises []value.Promise) {
-	ballot = r.earlyBallot
-	r.earlyBallot = 0
+	ballot = r.token.earlyBallot
+	r.token.earlyBallot = 0
 	if ballot == 0 {
 		return 0, nil
 	}

@@ -169,7 +169,7 @@ func TestR67_AcceptanceCountsOnlyUnderItsVersion(t *testing.T) {
 	s.n.Cancel(s.now, 1)
 	s.take()
 	s.lock(2, CallOptions{Token: true})
-	early := s.n.requester.table.locals[lockL].req.early
+	early := s.n.requester.table.locals[lockL].req.token.early
 	s.answer("a", Message{Type: MsgGrant, Lock: lockL, ID: s.id(), Number: 1, Token: early, Version: 1})
 	s.answer("a", Message{Type: MsgKeepAliveAck, Version: 2})
 	s.grantEarly("bd", early)

@@ -12,8 +12,15 @@ import (
 // do not show that, so only the time proves that a grant still exists. member_ttl.go has the
 // member's side.
 
+// ownTTL is the TTL of a request (R72). It never changes under one request ID.
+type ownTTL struct {
+	duration Duration // Zero means that the request has the members' TTL.
+	timing   *timing  // The times that follow from duration, or nil if duration is zero.
+	since    Instant  // When the KeepAlives began to follow duration.
+}
+
 // timingOf returns the durations that apply to a request.
-func (env *environment) timingOf(r *request) *timing { return cmp.Or(r.ownTiming, &env.timing) }
+func (env *environment) timingOf(r *request) *timing { return cmp.Or(r.ttl.timing, &env.timing) }
 
 // newOwnTiming returns the durations of a request with the given TTL.
 func (env *environment) newOwnTiming(ttl Duration) *timing {
@@ -23,24 +30,24 @@ func (env *environment) newOwnTiming(ttl Duration) *timing {
 // setTTL gives a request its own TTL, or none if ttl is zero. The request's ID must not have been
 // sent to any member.
 func (rt *requestTable) setTTL(r *request, ttl Duration) {
-	if r.ttl != 0 {
+	if r.ttl.duration != 0 {
 		i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)
 		rt.short = slices.Delete(rt.short, i, i+1)
 	}
-	r.ttl = ttl
-	r.ownTiming = nil
+	r.ttl.duration = ttl
+	r.ttl.timing = nil
 	if ttl == 0 {
 		return
 	}
-	r.ownTiming = rt.env.newOwnTiming(ttl)
-	r.ttlSince = rt.env.now
+	r.ttl.timing = rt.env.newOwnTiming(ttl)
+	r.ttl.since = rt.env.now
 	i, _ := slices.BinarySearchFunc(rt.short, r, compareTTLs)
 	rt.short = slices.Insert(rt.short, i, r)
 	rt.env.timers.setEarlier(&rt.env.peerTimer, rt.env.now) // The KeepAlives may have to become faster.
 }
 
 func compareTTLs(a, b *request) int {
-	return cmp.Or(cmp.Compare(a.ttl, b.ttl), cmp.Compare(a.local.name, b.local.name))
+	return cmp.Or(cmp.Compare(a.ttl.duration, b.ttl.duration), cmp.Compare(a.local.name, b.local.name))
 }
 
 // shortestTiming returns the durations of the request with the shortest TTL.
@@ -48,11 +55,11 @@ func (rt *requestTable) shortestTiming() *timing {
 	if len(rt.short) == 0 {
 		return &rt.env.timing
 	}
-	return rt.short[0].ownTiming
+	return rt.short[0].ttl.timing
 }
 
 // servesNextCaller reports whether the request has the TTL that the first waiting caller wants.
-func (r *request) servesNextCaller() bool { return r.local.queue[0].ttl == r.ttl }
+func (r *request) servesNextCaller() bool { return r.local.queue[0].ttl == r.ttl.duration }
 
 // countFromGrant starts the validity of a grant at the echo in its Grant message. A later echo that
 // has arrived first must not count, because the member may have ended the grant in between.
@@ -60,8 +67,8 @@ func (rq *requester) countFromGrant(r *request, pr *progress, m *Message) {
 	if pr.number != m.Number || pr.inc != m.FromIncarnation {
 		pr.until = 0
 	}
-	if r.ttl != 0 && m.renewsGrants(rq.env.now) {
-		pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
+	if r.ttl.duration != 0 && m.renewsGrants(rq.env.now) {
+		pr.until = max(pr.until, m.Echo.Add(r.ttl.timing.grantValidity))
 	}
 }
 
@@ -75,7 +82,7 @@ func (rq *requester) extendShortGrants(p *peer, m *Message) {
 		switch pr := &r.progress[p.id]; {
 		case pr.until == 0, pr.inc != m.FromIncarnation:
 		case pr.until > rq.env.now: // R72
-			pr.until = max(pr.until, m.Echo.Add(r.ownTiming.grantValidity))
+			pr.until = max(pr.until, m.Echo.Add(r.ttl.timing.grantValidity))
 		default:
 			pr.until = 0
 			rq.table.schedulePaced(r)
@@ -86,20 +93,20 @@ func (rq *requester) extendShortGrants(p *peer, m *Message) {
 // upFor returns the members that are up, and that answer in time for the TTL of a request (R21).
 func (env *environment) upFor(r *request) quorum.Set {
 	up := env.upSet()
-	if r.ttl == 0 || env.now < r.ttlSince.Add(r.ownTiming.grantValidity) {
+	if r.ttl.duration == 0 || env.now < r.ttl.since.Add(r.ttl.timing.grantValidity) {
 		return up
 	}
-	return env.answeringWithin(up, r.ownTiming.grantValidity)
+	return env.answeringWithin(up, r.ttl.timing.grantValidity)
 }
 
 // preferLongerTTL moves the first caller with a longer TTL to the head of the local queue, if the
 // members are too slow only for the request's TTL. Otherwise that caller would wait forever.
 func (rq *requester) preferLongerTTL(r *request) {
-	if r.ttl == 0 || !rq.env.hasQuorum(rq.env.upSet()) {
+	if r.ttl.duration == 0 || !rq.env.hasQuorum(rq.env.upSet()) {
 		return
 	}
 	queue := r.local.queue
-	if i := slices.IndexFunc(queue, func(c *caller) bool { return c.ttl == 0 || c.ttl > r.ttl }); i > 0 {
+	if i := slices.IndexFunc(queue, func(c *caller) bool { return c.ttl == 0 || c.ttl > r.ttl.duration }); i > 0 {
 		longer := queue[i]
 		copy(queue[1:], queue[:i])
 		queue[0] = longer

@@ -277,7 +277,7 @@ func (r *request) renumber(was numbering, before, peers []peer) {
 	}
 	r.progress = all
 	r.contacted = was.of(r.contacted)
-	r.tally.members = was.of(r.tally.members)
+	r.entry.tally.members = was.of(r.entry.tally.members)
 	r.targets = was.of(r.targets)
 	r.spare = was.of(r.spare)
 	r.blocked = was.of(r.blocked)

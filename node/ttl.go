@@ -29,7 +29,7 @@ func (rq *requester) setMembersTTL(ttl Duration) {
 	rq.env.membership.SetTTL(int64(rq.env.timing.ttl))
 	rq.env.valueMachine.SetTTL(int64(rq.env.timing.ttl), int64(rq.env.timing.pace))
 	for _, r := range rq.table.short {
-		r.ownTiming = rq.env.newOwnTiming(r.ttl)
+		r.ttl.timing = rq.env.newOwnTiming(r.ttl.duration)
 	}
 }
 

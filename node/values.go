@@ -225,7 +225,7 @@ func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64
 func (h valueHost) NextBallot(call, mark uint64) uint64 {
 	r := h.n.requester.callers.byID[CallID(call)].local.req
 	ballot := max(r.highestToken(), mark) + 1
-	r.proposed = min(ballot, MaxToken)
+	r.token.proposed = min(ballot, MaxToken)
 	return ballot
 }
 
@@ -237,7 +237,7 @@ func (h valueHost) IncludesGranters(call, version uint64, voters []string) bool 
 
 func (h valueHost) RequestAllGrants(call uint64) {
 	r := h.n.requester.callers.byID[CallID(call)].local.req
-	r.refused = true
+	r.token.refused = true
 	h.n.requester.table.schedule(r)
 }
 

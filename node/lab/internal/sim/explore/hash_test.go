@@ -272,7 +272,7 @@ func hashRules() map[string]visit {
 	// These fields matter only for semaphores and watches, and no world has either.
 	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Core.observer")
 	// These fields matter only for requests with their own TTLs, and no world has one.
-	skip("requestTable.short", "request.ownTiming")
+	skip("requestTable.short", "ownTTL.timing")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
 	skip("lockState.inline", "member.freeLocks", "member.freeRequests")
@@ -291,7 +291,7 @@ func hashRules() map[string]visit {
 	skip("peerTable.nearest", "peerTable.weights", "outbox.out", "outbox.tracer")
 	// These fields are constant, or follow from other fields.
 	skip("environment.cfg", "environment.timing", "environment.pacedTiming", "environment.fingerprint", "environment.published", "Machine.placeholder")
-	skip("requestTable.deadlines", "request.deadline", "requestTable.standbys", "peer.requests", "request.tally")
+	skip("requestTable.deadlines", "tableEntry.deadline", "requestTable.standbys", "peer.requests", "tableEntry.tally")
 	skip("peerTable.index", "peerTable.self", "layout.trees", "layout.peers")
 	// Timers are hashed through the heap, where only their order matters.
 	skip("timers.seq", "peerTimer.timer", "startupTimer.timer")
