@@ -1,9 +1,6 @@
 package node
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // lockState is a member's state for one lock, or for one slot of a semaphore. Its timer repeats
 // Validate and Inquire while requests wait, or while a Grant may have been lost.
@@ -57,41 +54,53 @@ func (mb *member) forgetLock(l *lockState) {
 
 // handleRequest grants, queues or refuses a request.
 func (mb *member) handleRequest(s *session, m *Message) {
-	switch {
-	case mb.env.closed:
-		mb.notReady(s, m, ReasonShuttingDown)
-		return
-	case mb.starting && !mb.acceptsInStartupWait(s, m): // R13
-		mb.notReady(s, m, ReasonStarting)
-		return
-	}
-	mb.noteReclaimedVote(s, m)
-	q := s.requests[m.Lock]
-	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
-	// released (R3).
-	if mb.sessions.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter) {
-		return
-	}
-	// R32: one node must not fill the lock table.
-	if reason := mb.refusal(s, m); q == nil && reason != 0 {
+	if reason := mb.whyNotReady(s, m); reason != 0 {
 		mb.notReady(s, m, reason)
 		return
 	}
-	if q != nil && m.ID.Counter <= q.id {
-		mb.handleRepeatedRequest(q, m)
-		return
+	mb.noteReclaimedVote(s, m)
+	switch known := s.requests[m.Lock]; {
+	case mb.isObsolete(s, m):
+	case known == nil:
+		mb.handleNewRequest(s, m)
+	case m.ID.Counter <= known.id:
+		mb.handleRepeatedRequest(known, m)
+	default: // R5: the request supersedes the known one, and takes its room.
+		mb.holderLog.ended(known, m.Outcome)
+		mb.emitEnded(known, EndSuperseded)
+		mb.remove(known)
+		mb.grantOrQueue(s, m)
 	}
-	lock := grantedAs(m.Lock) // R57
-	// R5: a new request takes the room of the one that it supersedes.
-	if q != nil {
-		mb.holderLog.ended(q, m.Outcome)
-		mb.emitEnded(q, EndSuperseded)
-		mb.remove(q)
-	} else if !mb.hasRoom(mb.locks[lock], m.Holding) {
+}
+
+// whyNotReady returns why the member cannot consider a Request now, or zero if it can.
+func (mb *member) whyNotReady(s *session, m *Message) NotReadyReason {
+	switch {
+	case mb.env.closed:
+		return ReasonShuttingDown
+	case mb.starting && !mb.acceptsInStartupWait(s, m): // R13: earlier grants may still be valid.
+		return ReasonStarting
+	}
+	return 0
+}
+
+// isObsolete reports whether a Request was delayed until its process had been replaced (R12) or its
+// ID had been released (R3).
+func (mb *member) isObsolete(s *session, m *Message) bool {
+	return mb.sessions.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter)
+}
+
+// handleNewRequest grants or queues a session's first request for a lock, unless it exceeds a limit
+// (R32).
+func (mb *member) handleNewRequest(s *session, m *Message) {
+	switch reason := mb.refusal(s, m); {
+	case reason != 0:
+		mb.notReady(s, m, reason)
+	case !mb.hasRoom(mb.locks[grantedAs(m.Lock)], m.Holding):
 		mb.notReady(s, m, ReasonQueueFull)
-		return
+	default:
+		mb.grantOrQueue(s, m)
 	}
-	mb.grantOrQueue(mb.lockState(lock), s, m)
 }
 
 // hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l
@@ -117,15 +126,31 @@ func (mb *member) isContended(l *lockState) bool {
 	return len(l.queue) > 0
 }
 
-// needsPoll reports whether the owners of a lock's grants must be polled (R9). That is so
-// while the lock is contended. It is also so while a Grant to a waiter may have been lost, because
-// a standby rarely repeats its Request.
-func (mb *member) needsPoll(l *lockState) bool {
-	return mb.isContended(l) || slices.ContainsFunc(l.grants, (*queuedRequest).mayMissGrant)
+// grantOrQueue is the member's half of the paper's algorithm. It puts a new request into the ordered
+// queue, and grants it if the lock is free. Otherwise it validates the grant that is in the way, and
+// inquires about that grant if the new request has priority.
+func (mb *member) grantOrQueue(s *session, m *Message) {
+	q := mb.newRequest(s, m)
+	l := q.lock
+	first := !mb.isContended(l)
+	mb.enqueue(l, q)
+	mb.grantNext(l)
+	if q.isGranted() {
+		if m.Holding {
+			mb.noteHolder(q, m)
+		}
+		mb.validateIfOvertaking(q)
+		return
+	}
+	mb.validateSoon(q, first)
+	mb.emitQueued(q)
+	mb.sendQueued(l, q)
+	mb.inquire(l, q)
 }
 
-// grantOrQueue queues a new request, and grants it if R1 allows that.
-func (mb *member) grantOrQueue(l *lockState, s *session, m *Message) {
+// newRequest adds the request of a message to its session. The request is not in a queue yet.
+func (mb *member) newRequest(s *session, m *Message) *queuedRequest {
+	l := mb.lockState(grantedAs(m.Lock)) // R57: a share waits at its lock.
 	q := mb.freeRequests.get()
 	*q = queuedRequest{
 		session:  s,
@@ -141,33 +166,7 @@ func (mb *member) grantOrQueue(l *lockState, s *session, m *Message) {
 		queuedAt: mb.env.now,
 	}
 	mb.sessions.addRequest(q)
-	first := !mb.isContended(l)
-	mb.enqueue(l, q) // R2
-	mb.grantNext(l)
-	if q.isGranted() {
-		if m.Holding {
-			mb.noteHolder(q, m)
-		}
-		// R9: the request has overtaken a waiter, and gets no Queued.
-		if len(l.queue) > 0 || mb.hasConflictingWaiter(q) {
-			mb.validate(q)
-		}
-		return
-	}
-	mb.validateSoon(q, first)
-	if mb.env.verbose {
-		owner := mb.ownerFor(q)
-		mb.env.emit(Event{
-			Type:    EventQueued,
-			Peer:    s.key.name,
-			Lock:    q.name,
-			ID:      q.requestID(),
-			OwnerID: owner.requestID(),
-			Owner:   owner.session.key.name,
-		})
-	}
-	mb.sendQueued(l, q)
-	mb.inquire(l, q)
+	return q
 }
 
 // handleRepeatedRequest replies to a Request whose ID is the known one (R4) or an older one (R3).
@@ -372,87 +371,6 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 	}
 }
 
-// validateSoon validates the grants behind which a new request has to wait (R9). That frees a grant
-// whose Release was lost, and it shows the owner that other nodes are waiting. The argument first
-// reports whether the request is the first waiter of its queue.
-func (mb *member) validateSoon(q *queuedRequest, first bool) {
-	grants := mb.grantsAhead(q)
-	if first {
-		mb.validateEachOwner(q.lock)
-		mb.validateOldest(grants, maxValidates, mb.env.timing.retry)
-	} else if len(grants) == 1 { // If there are several grants, the next poll validates them.
-		mb.validateOldest(grants, 1, mb.env.timing.retry)
-	}
-}
-
-// validateEachOwner validates one grant of each node, among the grants that were sent neither
-// Queued nor Validate (R9). The node then stops caching all of its shares of the lock, so its new
-// readers queue behind the writer (R52).
-func (mb *member) validateEachOwner(l *lockState) {
-	notified := make(map[*session]bool)
-	for _, g := range l.grants {
-		// A request that was sent Queued is already contended.
-		if g.validated == 0 && !g.waited && !g.hasLongLease() && !notified[g.session] {
-			notified[g.session] = true
-			mb.validate(g)
-		}
-	}
-}
-
-// maxValidates bounds the Validates of one poll of a lock (R9). A lock can have thousands of
-// shares, whose Validates would overflow the send queues.
-const maxValidates = 32
-
-// validateOldest validates at most the given number of grants, starting with the grant whose latest
-// Validate is the oldest. It skips the grants that were validated within the given time.
-//
-// It also skips long leases (R9). The member knows their holders, no local caller follows them
-// (R63), and a KeepAlive reveals a lost Release (R8).
-func (mb *member) validateOldest(grants []*queuedRequest, most int, within Duration) {
-	grants = slices.DeleteFunc(slices.Clone(grants), (*queuedRequest).hasLongLease)
-	for range min(most, len(grants)) {
-		g := slices.MinFunc(grants, func(a, b *queuedRequest) int { return cmp.Compare(a.validated, b.validated) })
-		if g.validated != 0 && mb.env.now < g.validated.Add(within) {
-			return
-		}
-		mb.validate(g)
-	}
-}
-
-// validate asks the owner of a grant for the state of its request.
-func (mb *member) validate(g *queuedRequest) {
-	g.validated = mb.env.now
-	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
-	mb.reply(g.session, &Message{
-		Type:    MsgValidate,
-		Lock:    g.name,
-		ID:      g.requestID(),
-		Number:  g.number,
-		Watched: g.knowsWatch,
-	})
-}
-
-// pollOwners repeats Validate and Inquire. It also reports a disconnected owner to the next waiter,
-// which may not have been next when the connection ended.
-func (mb *member) pollOwners(l *lockState) {
-	// Shares and slots may pass an exclusive request whose node has fallen silent (R2).
-	mb.grantNext(l)
-	if !mb.needsPoll(l) {
-		return
-	}
-	mb.validateOldest(l.grants, maxValidates, 0)
-	if next := mb.nextLive(l); next >= 0 {
-		q := l.queue[next]
-		// The polls of all slots find the same exclusive grant, which needs only one Validate.
-		mb.validateOldest(mb.conflictingGrants(q), maxValidates, mb.env.timing.retry)
-		mb.inquire(l, q)
-		if owner := mb.ownerFor(q); owner != nil && owner.session.disconnected { // R21
-			mb.sendQueued(l, q)
-		}
-	}
-	mb.env.timers.set(l, mb.env.now.Add(mb.env.timing.retry))
-}
-
 // handleYield takes a grant back and queues its request again. The Yield must carry the number of
 // the current grant, so that a late duplicate cannot revoke a newer grant (R7).
 func (mb *member) handleYield(s *session, m *Message) {
@@ -486,29 +404,6 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	mb.holderLog.releasedLate(m)
 }
 
-// handleValidateReply updates or ends a request according to its requester's report (R9). A missing
-// reply never frees a grant, because the owner may be partitioned and still hold the lock.
-func (mb *member) handleValidateReply(s *session, m *Message) {
-	q := s.requests[m.Lock]
-	if q == nil || q.requestID() != m.ID {
-		return
-	}
-	switch m.State {
-	case StateEnded:
-		s.rememberEnded(mb, m.Lock, q.id)
-		mb.endQueued(q, EndStale)
-		if l := q.lock; l.isShared() && len(l.queue) > 0 { // Many Releases may have been lost together.
-			mb.validateOldest(l.grants, 1, mb.env.timing.retry)
-		}
-	case StateHolding:
-		if q.isGranted() && q.number == m.Number {
-			mb.noteHolder(q, m)
-		}
-	case StateWaiting:
-		mb.reposition(q, m.RequestTime, false)
-	}
-}
-
 // endQueued removes a granted or waiting request, and grants the lock to the next waiter if it is
 // free.
 func (mb *member) endQueued(q *queuedRequest, end EndReason) {
@@ -531,4 +426,20 @@ func (mb *member) emitEnded(q *queuedRequest, end EndReason) {
 			WasGranted: q.isGranted(),
 		})
 	}
+}
+
+// emitQueued emits EventQueued for a new request that has to wait, if the node is verbose.
+func (mb *member) emitQueued(q *queuedRequest) {
+	if !mb.env.verbose {
+		return
+	}
+	owner := mb.ownerFor(q)
+	mb.env.emit(Event{
+		Type:    EventQueued,
+		Peer:    q.session.key.name,
+		Lock:    q.name,
+		ID:      q.requestID(),
+		OwnerID: owner.requestID(),
+		Owner:   owner.session.key.name,
+	})
 }

@@ -96,3 +96,14 @@ func (tc *committer) takePromises(r *request) (ballot uint64, promises []value.P
 	}
 	return ballot, promises
 }
+
+// noteEarlyAcceptance records whether a Grant has accepted the request's early proposal (R66). A
+// repeated Grant does not report the acceptance again, so only another grant erases it.
+func (pr *progress) noteEarlyAcceptance(m *Message, proposal uint64) {
+	switch {
+	case m.Token != 0 && m.Token == proposal:
+		pr.early = earlyAcceptance{version: m.Version, promise: m.Value}
+	case pr.number != m.Number || pr.inc != m.FromIncarnation:
+		pr.early = earlyAcceptance{}
+	}
+}

@@ -112,3 +112,10 @@ func (rq *requester) preferLongerTTL(r *request) {
 		queue[0] = longer
 	}
 }
+
+// reissueWithNextTTL gives a request the TTL of its next caller (R72). The request keeps its
+// timestamp, but needs a new ID.
+func (rq *requester) reissueWithNextTTL(r *request) {
+	rq.table.withdraw(r)
+	rq.table.setTTL(r, r.local.queue[0].ttl)
+}
