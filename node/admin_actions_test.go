@@ -199,8 +199,8 @@ func TestR69_ConfirmationNeedsTheMembers(t *testing.T) {
 	c.mustAct(a)
 }
 
-// The successor's TTL makes a KeepAlive due at the handoff. That KeepAlive must not make the holder's
-// own member ask for a Release, which would let the other waiter pass.
+// The successor's TTL makes a KeepAlive due at the handoff. That KeepAlive must not make the
+// holder's own member ask for a Release, which would let the other waiter pass.
 func TestR69_SuccessorWithAShortTTLIsNextOnTheHoldersNode(t *testing.T) {
 	for _, holder := range []string{"a", "b", "c", "x"} {
 		for _, other := range []string{"a", "b", "c"} {

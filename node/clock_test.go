@@ -62,8 +62,8 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 	}
 }
 
-// A timestamp beyond the limit counts only as far as the limit at its arrival. Otherwise, a node that
-// sends nothing for a while, such as a resting client, would then get ahead of all others.
+// A timestamp beyond the limit counts only as far as the limit at its arrival. Otherwise, a node
+// that sends nothing for a while, such as a resting client, would then get ahead of all others.
 func TestR31_TheLimitAppliesOnArrival(t *testing.T) {
 	for _, m := range []Message{
 		{Type: MsgKeepAliveAck, Timestamp: MaxTimestamp},

@@ -3,6 +3,8 @@ package node
 import (
 	"bufio"
 	"fmt"
+	"go/parser"
+	"go/token"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,7 +13,7 @@ import (
 	"testing"
 )
 
-// These are the numbers of the last rule and the last invariant in doc.go.
+// These are the numbers of the last rule and the last invariant.
 const (
 	lastRule      = 72
 	lastInvariant = 5
@@ -53,13 +55,19 @@ func numbers(files map[string]string, which func(name string) bool, expression s
 	return slices.Compact(found)
 }
 
-// Every rule must appear in doc.go, in a code comment and in the name of a test. Every invariant
-// must appear in doc.go and in the name of a test. No other numbers may appear.
+// Every rule must be listed in doc.go or RULES.md, and appear in a code comment and in the name of
+// a test. Every invariant must appear in doc.go and in the name of a test. No other numbers may
+// appear.
 func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	files := source(t, ".")
 	doc := func(name string) bool { return name == "doc.go" }
 	test := func(name string) bool { return strings.HasSuffix(name, "_test.go") }
 	code := func(name string) bool { return !doc(name) && !test(name) }
+	page, err := os.ReadFile("../docs/internals/RULES.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files["doc.go"] += string(page)
 	var rules, invariants []string
 	for i := range lastRule {
 		rules = append(rules, fmt.Sprint("R", i+1))
@@ -72,7 +80,7 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 		found []string
 		want  []string
 	}{
-		{"rules in doc.go", numbers(files, doc, `^//\t(R\d+) `), rules},
+		{"rules in doc.go and RULES.md", numbers(files, doc, `^(?://\t|### )(R\d+) `), rules},
 		{"rules in comments of the code", numbers(files, code, `//.*?\b(R\d+)\b`), rules},
 		{"rules in the names of tests", numbers(files, test, `^func Test(R\d+)_`), rules},
 		{"invariants in doc.go", numbers(files, doc, `^//\t(I\d+) `), invariants},
@@ -103,6 +111,26 @@ func TestRulesOfSubpackagesAreImplementedAndTested(t *testing.T) {
 		inTests := numbers(source(t, "."), func(string) bool { return true }, `^func Test`+pkg.rule+`_`)
 		if len(rules) == 0 || !slices.Equal(rules, inCode) || !slices.Equal(rules, inTests) {
 			t.Errorf("%s/doc.go has the rules %v, the code has %v, and the tests have %v", pkg.dir, rules, inCode, inTests)
+		}
+	}
+}
+
+// A number alone tells a reader nothing, so each comment that names a rule also has some words.
+func TestRuleNumbersComeWithWords(t *testing.T) {
+	rule := regexp.MustCompile(`\b[RMVI]\d+\b`)
+	word := regexp.MustCompile(`[a-z]+`)
+	for _, dir := range []string{".", "membership", "value"} {
+		for name, text := range source(t, dir) {
+			fset := token.NewFileSet()
+			file, err := parser.ParseFile(fset, name, text, parser.ParseComments)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, comment := range file.Comments {
+				if rule.MatchString(comment.Text()) && len(word.FindAllString(comment.Text(), 3)) < 3 {
+					t.Errorf("%v: say in a few words what the rule is about", fset.Position(comment.Pos()))
+				}
+			}
 		}
 	}
 }

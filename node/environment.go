@@ -96,7 +96,7 @@ func (env *environment) send(m *Message) {
 	m.Cluster = env.latest().Cluster
 	m.Version = env.latest().Version
 	if m.Type.FromMember() {
-		m.Version = env.named // R38
+		m.Version = env.named // R38: a reply counts under one version.
 	}
 	if env.tracer != nil {
 		env.tracer.Sent(*m)
@@ -134,8 +134,8 @@ func (o *outbox) emit(e Event) {
 	o.out.Events = append(o.out.Events, e)
 }
 
-// emitVerbose queues an event only if Core.SetVerbose has enabled tracing. An Event is large, so code that
-// runs for every lock tests o.verbose itself and does not build the event in vain.
+// emitVerbose queues an event only if the node is verbose. An Event is large, so
+// code that runs for every lock tests o.verbose itself and does not build the event in vain.
 func (o *outbox) emitVerbose(e Event) {
 	if o.verbose {
 		o.emit(e)

@@ -51,9 +51,9 @@ const (
 	EventActionReply
 	// EventBusy reports that Peer has refused the Inspect or Act call with the same Round (R36).
 	EventBusy
-	// EventStepDown reports that Operator has asked the caller with the lease Call to unlock it (R68).
-	// Host is the chosen successor, or empty. The event is repeated if either changes, and when the
-	// lease is claimed after a restart.
+	// EventStepDown reports that Operator has asked the caller with the lease Call to unlock
+	// it (R68). Host is the chosen successor, or empty. The event is repeated if either changes,
+	// and when the lease is claimed after a restart.
 	EventStepDown
 	// EventValue delivers the result of an operation of [Values] in Value. It sets Call for a Read
 	// or a Write, and Round for a Scan.

@@ -316,7 +316,8 @@ func checkRequest(n *Core, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
-	case r.entry.expired && r.entry.postponed && n.requester.table.pacer.pos != 0: // R56
+	// R56: the pacer has postponed the end.
+	case r.entry.expired && r.entry.postponed && n.requester.table.pacer.pos != 0:
 		return nil
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
@@ -328,7 +329,8 @@ func checkRequest(n *Core, r *request) error {
 		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, r.entry.deadline.at)
 	case l.lease != nil && !isListed(n, l.lease):
 		return errors.New("the lease is of no call")
-	case r.timer.pos == 0 && (n.requester.table.pacer.pos == 0 || !slices.Contains(n.requester.table.pacer.backlog, r)): // R56
+	// R56: only the pacer may replace the timer.
+	case r.timer.pos == 0 && (n.requester.table.pacer.pos == 0 || !slices.Contains(n.requester.table.pacer.backlog, r)):
 		return errors.New("nothing wakes it")
 	case r.state == requestWithdrawn && !r.contacted.Empty():
 		return errors.New("withdrawn, not released")

@@ -10,7 +10,7 @@ type lockState struct {
 	parsed LockName // The structure of name.
 	// The granted requests, oldest first: one exclusive request, or any number of shares (R1).
 	grants []*queuedRequest
-	queue  []*queuedRequest  // The waiting requests, in the order of R2.
+	queue  []*queuedRequest  // The waiting requests, in the order of their priority (R2).
 	inline [2]*queuedRequest // The initial storage of grants and queue, which saves two allocations.
 
 	accepted acceptedToken // The latest fencing token, even if the table of marks has evicted it.
@@ -90,8 +90,8 @@ func (mb *member) isObsolete(s *session, m *Message) bool {
 	return mb.sessions.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter)
 }
 
-// handleNewRequest grants or queues a session's first request for a lock, unless it exceeds a limit
-// (R32).
+// handleNewRequest grants or queues a session's first request for a lock, unless it exceeds a
+// limit (R32).
 func (mb *member) handleNewRequest(s *session, m *Message) {
 	switch reason := mb.refusal(s, m); {
 	case reason != 0:
@@ -174,7 +174,7 @@ func (mb *member) newRequest(s *session, m *Message) *queuedRequest {
 // Release.
 func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 	l := q.lock
-	if m.ID.Counter == q.id { // R4
+	if m.ID.Counter == q.id { // R4: the known request is repeated.
 		stillHolding := q.holding && q.time == m.RequestTime
 		mb.reposition(q, m.RequestTime, m.Holding || stillHolding)
 		if !q.holds { // Another caller of the node may be first by now.
@@ -222,8 +222,9 @@ func (mb *member) grantNext(l *lockState) {
 	}
 }
 
-// grantFromQueue grants requests from the head of one queue for as long as R1 and R58 allow it. It
-// then starts or stops the timer that polls the owners of the grants (R9).
+// grantFromQueue grants requests from the head of one queue, until one conflicts with a grant (R1)
+// or with an earlier waiter (R58). It then starts or stops the timer that polls the owners of the
+// grants (R9).
 func (mb *member) grantFromQueue(l *lockState) {
 	granted := false
 	for next := mb.nextGrant(l); next >= 0; next = mb.nextGrant(l) {
@@ -242,7 +243,7 @@ func (mb *member) grantFromQueue(l *lockState) {
 // waiting nodes are silent or disconnected, they wait until one of them is heard (R2).
 func (mb *member) nextGrant(l *lockState) int {
 	exclusive := len(l.grants) > 0 && !l.isShared()
-	if exclusive || len(l.queue) == 0 { // R1
+	if exclusive || len(l.queue) == 0 { // R1: an exclusive grant excludes all others.
 		return -1
 	}
 	next := mb.nextLive(l)
@@ -252,7 +253,7 @@ func (mb *member) nextGrant(l *lockState) int {
 		}
 		return -1
 	}
-	if l.isShared() && !l.queue[next].shared { // R58: R1 allows only another share.
+	if l.isShared() && !l.queue[next].shared { // R58: only another share may join the readers.
 		return -1
 	}
 	if mb.conflictAhead(l.queue[next]) != nil {
@@ -414,7 +415,7 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 }
 
 // emitEnded emits EventEnded for a request or a grant that is about to end. It reports a timeout
-// even if tracing is off, because no message reveals it.
+// even if the node is not verbose, because no message reveals it.
 func (mb *member) emitEnded(q *queuedRequest, end EndReason) {
 	if mb.env.verbose || end == EndTimedOut {
 		mb.env.emit(Event{

@@ -54,8 +54,8 @@ func (hw *highWater) evict() {
 	hw.recent = make(map[string]acceptedToken)
 }
 
-// latestToken is like lookup, but no eviction changes its result while the lock has a request
-// (R32).
+// latestToken is like lookup, but no eviction changes its result while the lock has a
+// request (R32).
 func (mb *member) latestToken(lock string) acceptedToken {
 	if l := mb.locks[lock]; l != nil {
 		return l.accepted
@@ -89,8 +89,8 @@ func (hw *highWater) start() {
 	if hw.env.cfg.Standalone {
 		hw.raise(hw.wallMark())
 	}
-	hw.raise(hw.env.disk.written.Ceiling) // R41
-	hw.raise(hw.env.latest().HighWater)   // R42
+	hw.raise(hw.env.disk.written.Ceiling) // R41: the ceiling covers all tokens from before a crash.
+	hw.raise(hw.env.latest().HighWater)   // R42: each configuration carries a mark.
 	hw.reserve(hw.highest)
 }
 
@@ -168,7 +168,7 @@ func (mb *member) accept(lock string, want acceptedToken) bool {
 // A waiter often yields a grant to the holder and gets a new one later. The member then accepts the
 // proposal again if it has accepted no other token in between.
 func (mb *member) acceptEarly(q *queuedRequest) uint64 {
-	if q.early == 0 || q.shared { // R57
+	if q.early == 0 || q.shared { // R57: a share has no fencing token.
 		return 0
 	}
 	if !mb.settled() || !mb.highWater.mayAccept(q.early) {

@@ -18,7 +18,7 @@ func (mb *member) mayServeReclaims() bool {
 // The predecessor must have named the present version. If it had only written that version, its
 // votes for the tree under the previous one might still be valid (R39).
 func (mb *member) acceptsInStartupWait(s *session, m *Message) bool {
-	if !mb.allowsReclaims || !mb.env.startupWaitIsWritten() { // R45
+	if !mb.allowsReclaims || !mb.env.startupWaitIsWritten() { // R45: grant only once the wait is written.
 		return false
 	}
 	if q := s.requests[m.Lock]; q != nil && q.id == m.ID.Counter {

@@ -266,7 +266,7 @@ func (mb *member) renewSession(m *Message) *session {
 	case !mb.env.grantsTo(m.From):
 		mb.refuse(m, ReasonNotMember)
 		return nil
-	case !m.Type.opensSession() && !mb.addressed(m): // R11
+	case !m.Type.opensSession() && !mb.addressed(m): // R11: the message is for a stale incarnation.
 		return nil
 	}
 	s := mb.findOrOpenSession(m)
@@ -274,7 +274,7 @@ func (mb *member) renewSession(m *Message) *session {
 		mb.refuse(m, ReasonTooManySessions)
 		return nil
 	}
-	if s.goodbye || s.omitted { // R15, R46
+	if s.goodbye || s.omitted { // R15, R46: the session has ended, or has lost its grants.
 		return nil
 	}
 	s.lastHeard = mb.env.now
@@ -311,7 +311,7 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 			mb.sessions.forgetSession(s)
 		}
 	}
-	if !mb.sessions.roomFor(key.name) { // R32
+	if !mb.sessions.roomFor(key.name) { // R32: the number of sessions is limited.
 		return nil
 	}
 	mb.sessions.sessionNumber++
@@ -420,7 +420,7 @@ const maxRepeated = 256
 
 // findEnded repeats the replies to some requests of a session, if the session has more requests
 // than its requester expects (R8). The requester releases those that have ended. Unlike a Validate,
-// a repeated Grant needs no answer from a holder, and does not mark its lock as contended (R52).
+// a repeated Grant needs no answer from a holder, and does not make its lock contended (R52).
 //
 // The newest requests come first, because most old ones belong to long leases.
 func (mb *member) findEnded(s *session, expected uint32) {
@@ -480,7 +480,7 @@ func (mb *member) mayBlockOthers(q *queuedRequest) bool {
 	return q.isGranted() && mayHaveWaiters
 }
 
-// handleDisconnect marks the sessions of a node whose connections have ended. Its grants stay,
+// handleDisconnect flags the sessions of a node whose connections have ended. Its grants stay,
 // because the node may still be running. The next waiter for each of its locks is notified at once,
 // so that the waiter can try other members (R21). The remaining waiters find out when they retry,
 // or when they are next.

@@ -77,10 +77,11 @@ func (mb *member) conflictingWaiter(l *lockState, q *queuedRequest) *queuedReque
 // conflicts with q, and either has a grant (R1) or is an earlier waiter (R58).
 func (mb *member) conflictAhead(q *queuedRequest) *queuedRequest {
 	for l := range mb.related(q.lock) {
-		if g := mb.conflictingGrant(l, q); g != nil { // R1
+		if g := mb.conflictingGrant(l, q); g != nil { // R1: grants must not conflict.
 			return g
 		}
-		if w := mb.conflictingWaiter(l, q); w != nil && w.before(q) { // R58
+		// R58: conflicting requests stay in order.
+		if w := mb.conflictingWaiter(l, q); w != nil && w.before(q) {
 			return w
 		}
 	}

@@ -30,7 +30,7 @@ func (mb *member) endSilentGrants(s *session) {
 	s.timeout = mb.env.timing.sessionTimeout
 	var ended []*queuedRequest
 	for _, q := range s.grants() {
-		if silence >= mb.timeoutOf(q) { // R72
+		if silence >= mb.timeoutOf(q) { // R72: the request's own TTL has passed.
 			ended = append(ended, q)
 		} else {
 			mb.setSilenceTimer(q)

@@ -120,7 +120,8 @@ func (mb *member) pollOwners(l *lockState) {
 		// The polls of all slots find the same exclusive grant, which needs only one Validate.
 		mb.validateOldest(mb.conflictingGrants(q), maxValidates, mb.env.timing.retry)
 		mb.inquire(l, q)
-		if owner := mb.ownerFor(q); owner != nil && owner.session.disconnected { // R21
+		// R21: the waiter can substitute this member.
+		if owner := mb.ownerFor(q); owner != nil && owner.session.disconnected {
 			mb.sendQueued(l, q)
 		}
 	}

@@ -29,7 +29,7 @@ func (mb *member) nameLatestVersion() {
 		return
 	}
 	mb.env.named = version
-	mb.allowsReclaims = false // R13
+	mb.allowsReclaims = false // R13: reclaims need the version of the start.
 	mb.env.isVoter = mb.env.membership.IsVoter()
 	if version > 1 && mb.env.membership.CanVote() { // No reply counts under a version before the first.
 		mb.settledAt = mb.env.now.Add(mb.env.timing.sessionTimeout)

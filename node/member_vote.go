@@ -12,8 +12,8 @@ package node
 // this member and hold the same lock. A new configuration has another tree, so it causes a similar
 // pause (R39).
 func (mb *member) vote(s *session) Vote {
-	mustWait := mb.starting && !mb.votesInStartupWait(s) // R13
-	if mustWait || !mb.env.isVoter {                     // R37
+	mustWait := mb.starting && !mb.votesInStartupWait(s) // R13: earlier votes may still be valid.
+	if mustWait || !mb.env.isVoter {                     // R37: only a voter votes.
 		return VoteNone
 	}
 	wanted := VoteTree
@@ -21,11 +21,11 @@ func (mb *member) vote(s *session) Vote {
 		wanted = VoteMajority
 	}
 	tooSoon := mb.voted != wanted && mb.env.now < mb.voteExpiry()
-	if tooSoon { // R14
+	if tooSoon { // R14: the other vote may still be valid.
 		return VoteNone
 	}
 	unsettled := mb.env.named != mb.env.latest().Version || mb.env.now < mb.settledAt
-	if wanted == VoteTree && unsettled { // R39
+	if wanted == VoteTree && unsettled { // R39: another version has another tree.
 		return VoteNone
 	}
 	mb.voted = wanted

@@ -32,8 +32,9 @@ type watchTable struct {
 
 	watched  map[string]*watchedLock // The keys are users' names.
 	watchers int                     // The total length of all lists of watchers.
-	// The number of the latest reply. It follows the monotonic clock, so that it keeps rising after a
-	// clean restart. Timestamps cannot order the replies, because wrong wall clocks can lower them.
+	// The number of the latest reply. It follows the monotonic clock, so that it keeps rising after
+	// a clean restart. Timestamps cannot order the replies, because wrong wall clocks can lower
+	// them.
 	sequence uint64
 }
 
@@ -49,7 +50,7 @@ func (wt *watchTable) handleWatch(m *Message) {
 	noRoomForClient := s.client && wt.watchers >= maxWatchers
 	full := len(s.watches) >= 2*MaxWatches || noRoomForClient
 	tooMany := !renewed && full
-	if tooMany || s.limits.watch.full(wt.env.now) { // R32
+	if tooMany || s.limits.watch.full(wt.env.now) { // R32: watches are limited.
 		wt.env.replyBusy(m)
 		return
 	}

@@ -156,10 +156,10 @@ func (n *Core) RequestToken(now Instant, call CallID) error {
 	n.runUntilIdle(now)
 	defer n.runUntilIdle(now)
 	c := n.requester.callers.lease(call)
-	if c == nil || c.local.isShare() { // R57
+	if c == nil || c.local.isShare() { // R57: a share has no fencing token.
 		return nil
 	}
-	if !n.env.membersHaveDirectories() { // R28
+	if !n.env.membersHaveDirectories() { // R28: tokens need state directories.
 		return ErrNoDirectory
 	}
 	n.requester.tokens.requestToken(c)

@@ -77,7 +77,7 @@ func (n *Core) startMembership(cfg *Config, known membership.State) {
 func (n *Core) followMembership() {
 	if next := n.env.membership.Configuration(); next != n.env.latest().Configuration {
 		n.requester.useConfiguration(next)
-		n.member.highWater.raise(next.HighWater) // R42
+		n.member.highWater.raise(next.HighWater) // R42: tokens keep rising across versions.
 	}
 	n.member.nameLatestVersion()
 	n.env.publishPeers()
@@ -138,7 +138,7 @@ func (n *Core) handleMembership(m *Message) {
 	case p == nil || p.id == n.env.self:
 	case n.env.membership.InConflict(m.Membership):
 		// A process with another directory must not make a voter that replies look mismatched.
-		if p.directory == 0 || p.failed { // R44
+		if p.directory == 0 || p.failed { // R44: members of different lists refuse each other.
 			n.env.setMismatch(p, true)
 		}
 	case m.Membership.Kind != membership.Hello:
@@ -148,8 +148,8 @@ func (n *Core) handleMembership(m *Message) {
 	}
 }
 
-// acceptsSender reports whether a message of the lock protocol may be handled (R37). It also makes sure
-// that the sender and this node learn of each other's configuration if the two differ.
+// acceptsSender reports whether a message of the lock protocol may be handled (R37). It also makes
+// sure that the sender and this node learn of each other's configuration if the two differ.
 //
 // The argument p is the sender, or nil if the sender is not a voter. The argument namesake is the
 // peer with the sender's name, whatever its directory is, or nil if there is none.

@@ -88,7 +88,7 @@ func (tm *timing) replyTimeoutFor(roundTrip Duration) Duration {
 	return max(roundTrip+roundTrip/4, tm.replyTimeout)
 }
 
-// checkReplyTimeout marks a member as failed if its reply is overdue (R21), and returns when to
+// checkReplyTimeout treats a member as failed if its reply is overdue (R21), and returns when to
 // check again. If this node is running late, the reply may have arrived without being read, so the
 // member gets one extension.
 func (env *environment) checkReplyTimeout(p *peer) Instant {

@@ -20,8 +20,8 @@ type distance struct {
 // samplesToRise is the number of consecutive longer samples after which a distance rises.
 const samplesToRise = 8
 
-// addSample updates the distance with a measured round trip. Jitter only adds to a round trip, so one
-// shorter sample lowers the distance, whereas only a lasting change raises it.
+// addSample updates the distance with a measured round trip. Jitter only adds to a round trip, so
+// one shorter sample lowers the distance, whereas only a lasting change raises it.
 func (d *distance) addSample(sample Duration) {
 	switch {
 	case sample < d.trip-d.trip/16:

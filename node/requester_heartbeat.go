@@ -31,7 +31,7 @@ func (rq *requester) checkPeers() {
 	}
 	every := rq.heartbeat.interval()
 	if rq.env.now >= rq.heartbeat.lastKeepAlive.Add(every) {
-		rq.heartbeat.sendOrSkipKeepAlives() // R71
+		rq.heartbeat.sendOrSkipKeepAlives() // R71: an idle client skips most rounds.
 	}
 	// The timer also drives the retries for values and for the membership, which follow the pace.
 	next := min(rq.heartbeat.lastKeepAlive.Add(every), rq.env.now.Add(rq.heartbeat.intervalFor(&rq.env.pacedTiming)))
@@ -50,9 +50,8 @@ func (rq *requester) checkPeers() {
 	rq.env.timers.setEarlier(&rq.env.peerTimer, next)
 }
 
-// interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72).
-// It follows the pace instead while a call may wait for a member to return, or to be suspected
-// (R53).
+// interval returns the time between KeepAlives. It follows the shortest TTL of a request (R72). It
+// follows the pace instead while a call may wait for a member to return, or to be suspected (R53).
 func (hb *heartbeat) interval() Duration {
 	tm := hb.table.shortestTiming()
 	if tm.ttl > tm.pace && hb.awaitsMembers() {
@@ -91,7 +90,7 @@ func (hb *heartbeat) intervalFor(tm *timing) Duration {
 	switch {
 	case hb.table.holding > 0:
 		return tm.keepAliveHolding
-	case hb.table.standbys < len(hb.table.requests), hb.env.now < hb.activeUntil: // R53
+	case hb.table.standbys < len(hb.table.requests), hb.env.now < hb.activeUntil: // R53: a lease may begin soon.
 		return hb.waitingInterval(tm)
 	}
 	return tm.keepAliveIdle

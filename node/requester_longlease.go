@@ -26,7 +26,8 @@ type Outcome struct {
 	Reason string
 	// Detail is a text for operators. After [LossForced], it identifies the operator.
 	Detail string
-	// Job is the result of the job that ran under the lease, or empty. The driver defines its values.
+	// Job is the result of the job that ran under the lease, or empty. The driver defines its
+	// values.
 	Job string
 }
 

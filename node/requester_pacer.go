@@ -20,8 +20,8 @@ type pacer struct {
 	repeat    bool // Another pass must follow the current one.
 }
 
-// schedulePaced schedules a request to be examined in this step. If the request holds or has lost its
-// lock, and batchSize requests have already been scheduled in the current pacing interval,
+// schedulePaced schedules a request to be examined in this step. If the request holds or has lost
+// its lock, and batchSize requests have already been scheduled in the current pacing interval,
 // schedulePaced postpones the request to a later interval.
 func (rt *requestTable) schedulePaced(r *request) {
 	p := &rt.pacer
@@ -55,8 +55,8 @@ func (rt *requestTable) takeFromBatch() bool {
 	return p.used <= batchSize
 }
 
-// scheduleNextBatch schedules as many requests as the current interval allows. The backlog and the pass
-// take turns, so that neither can starve the other.
+// scheduleNextBatch schedules as many requests as the current interval allows. The backlog and the
+// pass take turns, so that neither can starve the other.
 func (rt *requestTable) scheduleNextBatch() {
 	p := &rt.pacer
 	for p.continuesPass(len(rt.requests)) || len(p.backlog) > 0 {

@@ -29,7 +29,8 @@ func (hb *heartbeat) sendOrSkipKeepAlives() {
 		return
 	}
 	hb.env.rest.idleRounds++
-	// A resting client still sends one round in each cycle, so that it follows changes of the members.
+	// A resting client still sends one round in each cycle, so that it follows changes of the
+	// members.
 	cycle := uint64(max(1, hb.env.timing.rest/hb.env.timing.keepAliveIdle))
 	if hb.env.rest.idleRounds%cycle == mix(hb.env.cfg.seed(), 0)%cycle {
 		hb.sendKeepAlives()

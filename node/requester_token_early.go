@@ -10,9 +10,9 @@ import (
 //
 // An early proposal is made before the lease, so an earlier holder may commit a higher token after
 // some members have accepted the proposal. The proposal is nevertheless higher than that token if
-// one member has granted the lock to both. That member accepted the earlier holder's token first
-// (R27), and gave the later grant only after the earlier one had ended. R67 ensures that there is
-// such a member.
+// one member has granted the lock to both. That member accepted the earlier holder's token
+// first (R27), and gave the later grant only after the earlier one had ended. An early commit (R67)
+// ensures that there is such a member.
 //
 // The proposal also serves as the first ballot of the lock's values (V7 of package value).
 

@@ -40,8 +40,8 @@ func (rq *requester) updateTryDeadlines(r *request) Instant {
 	return earliest
 }
 
-// failTries selects the TryLock calls, which fail as soon as another local caller has the lock
-// (R26).
+// failTries selects the TryLock calls, which fail as soon as another local caller has the
+// lock (R26).
 func failTries(c *caller) FailureReason {
 	if c.try {
 		return FailBusy

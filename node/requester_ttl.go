@@ -81,7 +81,7 @@ func (rq *requester) extendShortGrants(p *peer, m *Message) {
 	for _, r := range rq.table.short {
 		switch pr := &r.progress[p.id]; {
 		case pr.until == 0, pr.inc != m.FromIncarnation:
-		case pr.until > rq.env.now: // R72
+		case pr.until > rq.env.now: // R72: only a grant that is still valid is extended.
 			pr.until = max(pr.until, m.Echo.Add(r.ttl.timing.grantValidity))
 		default:
 			pr.until = 0

@@ -6,7 +6,8 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// This file explains to callers why they wait or have failed. No decision about a lock depends on it.
+// This file explains to callers why they wait or have failed. No decision about a lock depends on
+// it.
 
 // failureReason explains why a request does not have its lock yet: either another request is ahead,
 // or too few members are up.

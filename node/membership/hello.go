@@ -10,7 +10,7 @@ import (
 
 // hello returns a message that describes this node.
 func (m *Machine) hello(kind Kind) *Message {
-	if !m.CanVote() { // M1
+	if !m.CanVote() { // M1: a client has no identity to report.
 		return &Message{Kind: kind}
 	}
 	return &Message{
@@ -120,7 +120,7 @@ func (m *Machine) handleHello(from Voter, msg *Message) {
 	}
 }
 
-// learn adopts a committed configuration that another node reports, if M3 allows that.
+// learn adopts a committed configuration that another node reports, if it may use it (M3).
 func (m *Machine) learn(from Voter, c *Configuration) {
 	own := m.state.Configuration
 	fromPeer := slices.Contains(m.cfg.Peers, from.Name)
@@ -136,7 +136,7 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 			m.commit(c)
 		}
 	case !fromPeer:
-	case !own.Committed(): // M2
+	case !own.Committed(): // M2: another founding has won.
 		m.resetIdentity()
 		m.commit(c)
 	case m.cfg.Durable:

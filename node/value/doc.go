@@ -82,6 +82,7 @@
 //	    - It gives no such promise to a node from which it has more than 256 requests.
 //	    - A writer needs no Read if the members that have promised satisfy R67.
 //	    - Only the first writer of a request may take that ballot.
+//	    - This rule is an optimization. docs/internals/RULES.md shows what it buys.
 //	V8  Scans
 //	    - A scan takes the newest record of each key among the replies.
 //	    - The result includes every write that was finished before the scan began.

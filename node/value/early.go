@@ -36,7 +36,7 @@ func (m *Machine) ReadEarly(call uint64, key Key, ballot uint64, promises []Prom
 	for _, p := range promises {
 		w.promisers = append(w.promisers, p.From)
 		for _, r := range p.Reply.Records {
-			if r.Key == key && r.compareAge(&w.current) > 0 { // V3
+			if r.Key == key && r.compareAge(&w.current) > 0 { // V3: a read takes the newest record.
 				w.current = *r
 			}
 		}

@@ -36,7 +36,7 @@ func (m *Machine) handleStore(e envelope) {
 	if len(m.unsynced) >= maxUnsynced || !m.admit(e, r.Key, r.Ballot) {
 		return
 	}
-	if m.isNewcomer() { // V12
+	if m.isNewcomer() { // V12: the member's marks may lack a purge.
 		return
 	}
 	if r.Ballot < m.mark(r.Key) {
@@ -54,7 +54,7 @@ func (m *Machine) handleStore(e envelope) {
 // handleScan reports one record or a page of records (V8), and compares ranges (V13).
 func (m *Machine) handleScan(e envelope) {
 	switch {
-	case !m.cfg.Durable: // V10
+	case !m.cfg.Durable: // V10: values need a state directory.
 		m.reply(e, Message{Refusal: NoDirectory})
 	case len(e.Ranges) == 0:
 		m.reply(e, Message{Records: m.table.get(e.Key)})

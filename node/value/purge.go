@@ -138,7 +138,7 @@ func (m *Message) contains(r *Record) bool {
 	return found && m.Records[i].compareAge(r) == 0
 }
 
-// handleForget marks records as sealed, unless they have been replaced. A sweep forgets them later.
+// handleForget flags records as sealed, unless they have been replaced. A sweep forgets them later.
 func (m *Machine) handleForget(e envelope) {
 	if !m.isFromVoter(e) {
 		return

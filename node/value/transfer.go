@@ -95,7 +95,7 @@ func (m *Machine) advanceTransfer() {
 func (m *Machine) requestPage() {
 	t := &m.transfer
 	scan := Message{Kind: Scan, Ranges: slices.Clone(t.open[:1])}
-	if !m.Copying() { // V9 depends neither on hashes nor on records that are not in the log yet.
+	if !m.Copying() { // The transfer (V9) depends neither on hashes nor on records that are not in the log yet.
 		scan = m.table.catchUpScan(t.open)
 	}
 	t.round = m.newRound(scan)

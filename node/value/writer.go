@@ -139,10 +139,11 @@ func (m *Machine) proceed(w *writer) {
 	case w.goal == nil:
 		_, failure := m.Time()
 		needsClocks := failure == NoQuorum && !w.finished
-		if v, known := m.liveValue(w.current.Value); known && !needsClocks { // V6
+		// V6: an expired value reads as absent.
+		if v, known := m.liveValue(w.current.Value); known && !needsClocks {
 			m.succeed(w, v)
 		}
-	case w.finished && w.current.Value == *w.goal: // V3
+	case w.finished && w.current.Value == *w.goal: // V3: the goal is already stored.
 		m.succeed(w, *w.goal)
 	default:
 		w.sequence++
@@ -163,7 +164,7 @@ func (m *Machine) handleWriterReply(w *writer, e envelope) {
 	if e.Refusal == Postponed {
 		return
 	}
-	if e.Refusal == Superseded { // V5
+	if e.Refusal == Superseded { // V5: retry under a higher ballot.
 		m.prepare(w, e.Ballot)
 		return
 	}
@@ -197,13 +198,14 @@ func (m *Machine) completion(w *writer) []envelope {
 func (m *Machine) checkRound(w *writer) {
 	replies := m.completion(w)
 	if replies == nil {
-		awaitsGrants := m.majority(&w.round, m.host.Configurations()) != nil // V2
+		// V2: the promises must include granting members.
+		awaitsGrants := m.majority(&w.round, m.host.Configurations()) != nil
 		if failure := m.refusal(&w.round); failure != nil && !awaitsGrants {
 			m.fail(w, failure)
 		}
 		return
 	}
-	if m.hasVanished(w, replies) { // V5
+	if m.hasVanished(w, replies) { // V5: another holder may have deleted the value.
 		if m.elapsed(w.began, m.cfg.Pace) {
 			m.fail(w, &Result{Failure: NoQuorum})
 		}
@@ -230,11 +232,11 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	w.ballot = ballot
 	w.promisers = senders(promises)
 	if previous != 0 {
-		// A refused Store may have reached some members, so only another write settles the value.
+		// A refused Store may have reached some members, so only another write determines the value.
 		w.finished = false
 		return records == nil || records[0].Ballot <= previous
 	}
-	if records != nil { // V3
+	if records != nil { // V3: a read takes the newest record.
 		w.current = *records[0]
 	}
 	return true
@@ -260,7 +262,7 @@ func (m *Machine) advanceWriter(w *writer) {
 	case w.request != nil:
 		m.repeat(&w.round)
 		m.checkRound(w)
-	case m.elapsed(w.busySince, m.cfg.Pace): // V6
+	case m.elapsed(w.busySince, m.cfg.Pace): // V6: the clocks have not arrived in time.
 		m.fail(w, &Result{Failure: m.clockFailure()})
 	default:
 		m.proceed(w)
@@ -273,7 +275,7 @@ func (m *Machine) succeed(w *writer, v Value) {
 }
 
 // fail ends an operation and forgets the writer, so that the next Read takes a new ballot. That
-// settles whether a failed Write has happened.
+// determines whether a failed Write has happened.
 func (m *Machine) fail(w *writer, failure *Result) {
 	m.End(w.call)
 	m.host.Report(w.call, 0, failure)

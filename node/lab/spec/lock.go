@@ -24,7 +24,7 @@ package spec
 //
 // A method of Lock without a result is a step, which may happen whenever each condition that it
 // passes to require is true. The method rule only gives a condition a name. Numbers such as R1
-// refer to the rules in node/doc.go. The package comment lists the assumptions, and proof.go has
+// refer to the rules of package node. The package comment lists the assumptions, and proof.go has
 // the proof.
 
 // These types are names. Two names can only be compared for equality.
@@ -234,8 +234,8 @@ func (s *Lock) Answer(r Reply) {
 	s.replies[r] = true
 }
 
-// EndSession ends a session together with its grants. A session without a grant may end at any time
-// (R15, R32).
+// EndSession ends a session together with its grants. A session without a grant may end at any
+// time (R15, R32).
 func (s *Lock) EndSession(l Link, next int) {
 	noGrant := all(s.grants, func(g Grant) bool { return g.Link != l || s.hasEnded(g) })
 	s.require("R10: a session with a grant ends only after one TTL of silence",
@@ -269,8 +269,8 @@ func (s *Lock) hasEnded(g Grant) bool {
 // IsSilent reports whether all replies on a link have expired.
 func (s *Lock) IsSilent(l Link) bool { return s.echoed[l]+s.TTL <= s.now }
 
-// IsReturned reports whether the owner of a grant has yielded it (R7), or has ended its request
-// (R5, R8, R9).
+// IsReturned reports whether the owner of a grant has yielded it (R7), or has ended its
+// request (R5, R8, R9).
 func (s *Lock) IsReturned(g Grant) bool {
 	return g.Number <= s.yielded[requestOf(g)] || g.Request <= s.ended[Owner{g.To, g.Share}]
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -48,6 +49,9 @@ var notNeededForSafety = map[string]string{
 // and R45 covers a change of the TTL.
 var outsideTheProof = []string{"R28", "R44", "R45"}
 
+// furtherRules is the page with the rules that node/doc.go leaves out.
+const furtherRules = "../../../docs/internals/RULES.md"
+
 // findRules returns the distinct matches of a pattern's group in the files.
 func findRules(t *testing.T, pattern string, files ...string) (rules []string) {
 	t.Helper()
@@ -76,7 +80,7 @@ func TestEachRuleIsAccountedFor(t *testing.T) {
 			groups[rule] = append(groups[rule], group)
 		}
 	}
-	for _, rule := range findRules(t, `(?m)^//\t(R\d+) `, "../../doc.go") {
+	for _, rule := range findRules(t, `(?m)^(?://\t|### )(R\d+) `, "../../doc.go", furtherRules) {
 		if len(groups[rule]) != 1 {
 			t.Errorf("%s is in %q, but it must be in exactly one of the specification, "+
 				"notNeededForSafety and outsideTheProof", rule, groups[rule])
@@ -84,6 +88,17 @@ func TestEachRuleIsAccountedFor(t *testing.T) {
 		delete(groups, rule)
 	}
 	for rule, in := range groups {
-		t.Errorf("%s is in %q, but node/doc.go has no such rule", rule, in)
+		t.Errorf("%s is in %q, but neither node/doc.go nor RULES.md has such a rule", rule, in)
+	}
+}
+
+// RULES.md has the rules that do not exist for safety, so it must name those that can break safety.
+func TestFurtherRulesOfTheSpecificationAreNamed(t *testing.T) {
+	want := slices.DeleteFunc(findRules(t, `(?m)^### (R\d+) `, furtherRules), func(rule string) bool {
+		return notNeededForSafety[rule] != ""
+	})
+	list := strings.Join(want, ", ") + "."
+	if !slices.Contains(findRules(t, `(?m)^(R\d+, .*)$`, furtherRules), list) {
+		t.Errorf("RULES.md must have the line %q", list)
 	}
 }

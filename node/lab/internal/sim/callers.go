@@ -142,15 +142,15 @@ func (s *callers) begin(c *call) {
 	}
 	c.resumable = s.opt.Restart.Resumable > 0 && chance(s.rand, s.opt.Restart.Resumable)
 	s.ask(c, node.CallOptions{
-		Try:      chance(s.rand, opt.Try),
-		LongHold: chance(s.rand, opt.Spread),
-		ReportWait:    chance(s.rand, 0.1),
-		Label:    "x",
-		Shared:   c.shared,
-		Limit:    c.limit,
-		Token:    c.announced,
-		Host:     c.host(),
-		TTL:      s.opt.drawCallTTL(s.rand),
+		Try:        chance(s.rand, opt.Try),
+		LongHold:   chance(s.rand, opt.Spread),
+		ReportWait: chance(s.rand, 0.1),
+		Label:      "x",
+		Shared:     c.shared,
+		Limit:      c.limit,
+		Token:      c.announced,
+		Host:       c.host(),
+		TTL:        s.opt.drawCallTTL(s.rand),
 	})
 	if chance(s.rand, opt.Patience) && !s.healed {
 		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.cancel(c) }) })
@@ -260,7 +260,7 @@ func (s *callers) requestToken(c *call) {
 	c.asked = s.now
 	now := c.who.now()
 	err := c.who.core.RequestToken(now, c.id)
-	if err != nil { // R28
+	if err != nil { // R28: the members have no state directories.
 		c.wantsToken = false
 		if s.opt.Directories {
 			s.fail("%s call %d: %v", c.who.name, c.id, err)

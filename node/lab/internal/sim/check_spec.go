@@ -243,7 +243,7 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 	if _, known := pt.sentAt[m.Sent]; !known {
 		pt.sentAt[m.Sent] = spec.Time(pt.now)
 	}
-	if m.Type == node.MsgGoodbye { // R15
+	if m.Type == node.MsgGoodbye { // R15: the session ends at once.
 		for _, o := range pt.owners {
 			o.lock.EndRequest(o.Owner, math.MaxInt)
 		}
@@ -256,7 +256,7 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 	for i, o := range pt.ownersOf(m.Lock) {
 		switch {
 		case m.ID.Incarnation != m.FromIncarnation: // Members ignore the IDs of other requesters.
-		case m.Type == node.MsgRequest: // R5
+		case m.Type == node.MsgRequest: // R5: a higher ID ends the earlier request.
 			o.lock.EndRequest(o.Owner, id-1)
 		case m.Type == node.MsgRelease, m.Type == node.MsgValidateReply && m.State == node.StateEnded:
 			o.lock.EndRequest(o.Owner, id)

@@ -23,8 +23,8 @@ func (s *injector) healHalf() {
 	}
 }
 
-// keepDown keeps so many members down that just a majority is left, which is enough for a lock
-// (R34).
+// keepDown keeps so many members down that just a majority is left, which is enough for a
+// lock (R34).
 func (s *injector) keepDown() {
 	up := s.aMajority()
 	for i, p := range s.voters {

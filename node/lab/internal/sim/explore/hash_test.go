@@ -241,7 +241,7 @@ func days(h *hasher, v reflect.Value) { h.add(uint64(v.Int() / day)) }
 func hashRules() map[string]visit {
 	rules := map[string]visit{
 		"hybridClock.highest": clock,
-		"Message.Timestamp": clock,
+		"Message.Timestamp":   clock,
 		// Only restarted members have wall clocks that are behind, by a day.
 		"Message.Wall":              days,
 		"peer.wallOffset":           days,
@@ -252,7 +252,7 @@ func hashRules() map[string]visit {
 		"request.local":             nameOf,
 		"lockState.grants":          requestsOf,
 		"lockState.queue":           requestsOf,
-		"environment.learnedAt":          ahead,
+		"environment.learnedAt":     ahead,
 		"informed.until":            ahead,
 		// Packages membership and value keep their instants as plain numbers.
 		"Machine.greetedAt": ahead, "Machine.foundAfter": ahead, "Machine.retryAfter": ahead, "proposer.next": ahead,
