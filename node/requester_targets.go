@@ -99,8 +99,9 @@ func (rq *requester) addFurtherTargets(r *request, usable, full quorum.Set) {
 		spare = spare.Union(usable.Minus(r.blocked))
 	}
 	try := r.firstTry()
+	// R55: flow control may hold back a Request to a spare member.
 	r.spare = spare.Minus(r.targets).Filter(func(i int) bool {
-		return !rq.isRequestDue(r, i, try) || rq.env.peers[i].window.admitSpare(rq.env.now) // R55: flow control.
+		return !rq.isRequestDue(r, i, try) || rq.env.peers[i].window.admitSpare(rq.env.now)
 	})
 	r.targets = r.targets.Union(r.spare)
 }

@@ -25,7 +25,7 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	enough := rq.env.hasQuorum(up.Minus(ahead))
 	switch {
 	case !enough && rq.env.anyMismatch():
-		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
+		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29: the settings differ.
 	case enough:
 		r.quorumLoss.since = 0
 		if r.quorumLoss.unsteadySince != 0 && rq.hasSteadyQuorum(r, up.Minus(ahead)) {
