@@ -15,6 +15,6 @@
 // The leases of callers do not outlast a restart of the program. When the node closes, their
 // holders are asked to step down, and can renew, write and release until the node has stopped.
 //
-// The program does not watch the processes of its callers. The lock of a caller that has died is
+// The program does not monitor the processes of its callers. The lock of a caller that has died is
 // free when its lease expires, which takes 15 seconds by default.
 package dmutexhttp

@@ -74,7 +74,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 		}
 		c.keysStamp = fingerprint(mtls.Files(dir))
 		go (&reloader{
-			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
+			config: c, log: logrus.NewEntry(r.log), certs: []*certificateFiles{c.credentialFiles(r)},
 			setPeers: func([]dmutex.Peer) error { return nil }, setTokens: func(tokens ...string) { r.token = tokens[0] },
 			setMonitoring: func(string) {}, problems: r.problems, failures: make(map[string]bool),
 		}).run(t.Context(), r.hangups)

@@ -139,7 +139,7 @@ func (c *Client) probe(ctx context.Context, to agent) error {
 	if err != nil {
 		return err
 	}
-	return c.markRotation(to, c.exchange(ctx, to, request, &struct{}{}, probeTimeout))
+	return c.explainRotation(to, c.exchange(ctx, to, request, &struct{}{}, probeTimeout))
 }
 
 // tryEach calls f for one agent after another, until f succeeds or fails for a reason that another

@@ -257,14 +257,14 @@ func withToken(ctx context.Context, request *http.Request, token string) *http.R
 func (c *Client) send(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
 	reading, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return c.markRotation(to, c.creds.authenticate(reading, func(token string) error {
+	return c.explainRotation(to, c.creds.authenticate(reading, func(token string) error {
 		return c.exchange(ctx, to, withToken(ctx, request, token), result, timeout)
 	}))
 }
 
-// markRotation turns a rejection of the credentials into a temporary error, if they may be in the
+// explainRotation turns a rejection of the credentials into a temporary error, if they may be in the
 // middle of a rotation.
-func (c *Client) markRotation(to agent, err error) error {
+func (c *Client) explainRotation(to agent, err error) error {
 	if !c.creds.isRotating(err) {
 		return err
 	}

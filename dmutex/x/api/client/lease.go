@@ -121,7 +121,7 @@ func (l *Lease) Context() context.Context {
 // unlock: an operator has asked for it, or the agent is shutting down for good.
 //
 // The request does not end the lease or its context, and the channel is not closed when the lease
-// ends. Keep watching [Lease.Context] while cleaning up.
+// ends. Keep checking [Lease.Context] while cleaning up.
 func (l *Lease) StepDownRequested() <-chan struct{} { return l.stepDownCtx.Done() }
 
 // AfterStepDown calls f in its own goroutine once the channel of [Lease.StepDownRequested] is
@@ -209,12 +209,12 @@ func (l *Lease) KnownToken() uint64 {
 // Abandon ends the lease without releasing its lock, which expires within the TTL. It does not
 // block. Later calls of [Lease.Unlock] return [ErrUnlocked].
 func (l *Lease) Abandon() {
-	l.markReleased()
+	l.setReleased()
 	l.lose(ErrUnlocked)
 }
 
-// markReleased stops the timer of the lease. It reports false if that has happened before.
-func (l *Lease) markReleased() (first bool) {
+// setReleased stops the timer of the lease. It reports false if that has happened before.
+func (l *Lease) setReleased() (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first = !l.released
@@ -267,7 +267,7 @@ func detailOf(result error) string {
 
 func (l *Lease) release(ctx context.Context, request wire.ReleaseRequest) error {
 	l.checkDeadline()
-	if !l.markReleased() {
+	if !l.setReleased() {
 		return ErrUnlocked
 	}
 	l.cancel(ErrUnlocked)

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// firstWatchDelay postpones the first renewal (watch call) of a lease. A lease that is released
+	// firstRenewalDelay postpones the first renewal of a lease. A lease that is released
 	// sooner costs only an acquire and a release call on one connection.
-	firstWatchDelay = 25 * time.Millisecond
+	firstRenewalDelay = 25 * time.Millisecond
 	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
 	minRenewInterval = 5 * time.Millisecond
 	// maxPace is the longest TTL that sets the pace of renewals, as in package proxy. Frequent
@@ -79,10 +79,10 @@ func (l *Lease) hasAged(r *wire.LeaseResponse) bool {
 	return time.Duration(r.ValidMS)*time.Millisecond-l.untilDeadline() > l.pace()/8
 }
 
-// keepRenewing makes one watch call after another, so that the lease is renewed and a loss is
+// keepRenewing makes one renewal after another. Each one is a long poll, so that a loss is
 // noticed immediately.
 func (l *Lease) keepRenewing(ctx context.Context) {
-	pause := min(firstWatchDelay, l.ttl/64)
+	pause := min(firstRenewalDelay, l.ttl/64)
 	fresh := true
 	for async.Sleep(ctx, pause) {
 		var request wire.WatchRequest
@@ -122,7 +122,7 @@ func (l *Lease) renewInterval() time.Duration {
 
 func (l *Lease) pace() time.Duration { return min(l.ttl, maxPace) }
 
-// renew makes a watch call, and waits for its response for half of the TTL, because the link may be
+// renew sends a renewal, and waits for its response for half of the TTL, because the link may be
 // slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
 // is overdue, renew therefore tries other connections, and fails as soon as one of them works.
 func (l *Lease) renew(
@@ -140,21 +140,22 @@ func (l *Lease) renew(
 			abandon(&UnreachableError{Addr: l.agent.String(), Timeout: overdue})
 		}).Stop()
 	}
-	return l.watch(ctx, request, wait+max(l.ttl/2, time.Second))
+	return l.sendRenewal(ctx, request, wait+max(l.ttl/2, time.Second))
 }
 
 // renewUntilAnswered makes short calls until the agent responds or ctx is done.
 func (l *Lease) renewUntilAnswered(ctx context.Context) {
 	for {
-		_, _, err := l.watch(ctx, wire.WatchRequest{}, maxPace/2)
+		_, _, err := l.sendRenewal(ctx, wire.WatchRequest{}, maxPace/2)
 		if (attempt{l.agent, err}).responded() || !async.Sleep(ctx, retryPause) {
 			return
 		}
 	}
 }
 
-// watch makes one watch call. It ends the lease if the agent reports that the lease has ended.
-func (l *Lease) watch(
+// sendRenewal makes one call of POST /watch, which is a renewal with a long poll. It ends the lease
+// if the agent reports that the lease has ended.
+func (l *Lease) sendRenewal(
 	ctx context.Context,
 	request wire.WatchRequest,
 	timeout time.Duration,
@@ -178,7 +179,7 @@ func (l *Lease) watch(
 	return &wire.LeaseResponse{}, false, err
 }
 
-// renewReliably repeats a watch call until the agent responds, the lease ends, or ctx is done.
+// renewReliably repeats a renewal until the agent responds, the lease ends, or ctx is done.
 func (l *Lease) renewReliably(ctx context.Context, request wire.WatchRequest) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -609,7 +609,7 @@ func (h *History) Fire(e *logrus.Entry) error {
 	return nil
 }
 
-// nodeLogKey marks the context of the node's log lines.
+// nodeLogKey identifies the context of the node's log lines.
 type nodeLogKey struct{}
 
 // NodeLogger returns the logger for a node whose log goes to a logger with a History as its hook.

@@ -21,8 +21,8 @@ import (
 // holds l.mu. A command does not keep a lease whose API token has been revoked (revocation.go).
 
 const (
-	// nextCallTime is how long after a call the agent begins to watch the caller's process. A caller
-	// that renews in a loop has made its next call by then, so it needs no watching.
+	// nextCallTime is how long after a call the agent begins to monitor the caller's process. A
+	// caller that renews in a loop has made its next call by then, so it needs no monitor.
 	nextCallTime = 2 * time.Millisecond
 	// recheckInterval is the time between two checks while the agent waits for an exit. A process
 	// also stops keeping a lease when it leaves the command's group, which no event announces.
@@ -176,7 +176,7 @@ func (l *lease) checkAfter(delay time.Duration, pid int) {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l.stopExitWatch = func() {
+	l.stopExitMonitor = func() {
 		cancel()
 		free()
 	}
@@ -191,19 +191,19 @@ func (l *lease) cancelCheck() {
 	if l.checkTimer != nil {
 		l.checkTimer.Stop()
 	}
-	if l.stopExitWatch != nil {
-		l.stopExitWatch()
-		l.stopExitWatch = nil
+	if l.stopExitMonitor != nil {
+		l.stopExitMonitor()
+		l.stopExitMonitor = nil
 	}
 }
 
 // awaitExit blocks until a process may have exited, and reports whether ctx is still active. If the
-// process is unknown or cannot be watched, awaitExit sleeps briefly instead.
+// process is unknown or cannot be monitored, awaitExit sleeps briefly instead.
 func (s *Server) awaitExit(ctx context.Context, pid int) bool {
-	// Each watch takes a file descriptor from the reserve of the process.
-	canWatch := s.exitWatches.Add(1) <= int64(s.limits().conns/8) && pid != wire.UnknownPID
-	exited := canWatch && s.cfg.Processes.AwaitExit(ctx, pid) == nil
-	s.exitWatches.Add(-1)
+	// Each monitor takes a file descriptor from the reserve of the process.
+	canMonitor := s.exitMonitors.Add(1) <= int64(s.limits().conns/8) && pid != wire.UnknownPID
+	exited := canMonitor && s.cfg.Processes.AwaitExit(ctx, pid) == nil
+	s.exitMonitors.Add(-1)
 	if !exited {
 		async.Sleep(ctx, blindCheckInterval)
 	}

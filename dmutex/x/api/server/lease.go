@@ -33,9 +33,9 @@ type lease struct {
 	ended     *status.Error // The response to all further calls, or nil.
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
 
-	token          caller      // The API token that has acquired or renewed the lease last.
-	revoked        bool        // The API token in token has been revoked.
-	stopTokenWatch func() bool // It cancels the callback that sets revoked. It may be nil.
+	token            caller      // The API token that has acquired or renewed the lease last.
+	revoked          bool        // The API token in token has been revoked.
+	stopTokenMonitor func() bool // It cancels the callback that sets revoked. It may be nil.
 
 	// These fields describe the wait for the lock.
 	waiting    status.Waiting
@@ -58,9 +58,9 @@ type lease struct {
 
 	reservation *time.Timer // It ends the reservation of the gate. It is nil before the first one.
 
-	checkTimer    *time.Timer        // It calls check.
-	checkAt       time.Duration      // The time at which checkTimer is due.
-	stopExitWatch context.CancelFunc // It ends the wait for the exit of a process, or is nil.
+	checkTimer      *time.Timer        // It calls check.
+	checkAt         time.Duration      // The time at which checkTimer is due.
+	stopExitMonitor context.CancelFunc // It ends the wait for the exit of a process, or is nil.
 }
 
 // terms is the part of a lease that is saved for the next agent process during a restart. That
@@ -76,8 +76,8 @@ type terms struct {
 	// Polls is true if the caller acquired with poll_ms. Such a caller always has a call open, so
 	// one connection is reserved for it.
 	Polls bool `json:"polls,omitempty"`
-	// SharedClock is true if the caller reads the same clock as the agent.
-	SharedClock bool `json:"shared_clock,omitempty"`
+	// SameClock is true if the caller reads the same clock as the agent.
+	SameClock bool `json:"shared_clock,omitempty"`
 	// Remote is true if the caller runs on another host.
 	Remote bool `json:"remote,omitempty"`
 	// APIToken describes the API token that the caller has used last.
@@ -256,7 +256,7 @@ func (l *lease) stopWaiting() {
 	}
 }
 
-// adopt stores the lease that the node has acquired for this caller, and watches for its end. The
+// adopt stores the lease that the node has acquired for this caller, and monitors its end. The
 // caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
@@ -335,7 +335,7 @@ func (l *lease) describeEnd(reason status.Reason) string {
 	}
 }
 
-// end marks the lease as ended, unless it has already ended. The caller must hold l.mu.
+// end records that the lease has ended, unless it has already ended. The caller must hold l.mu.
 func (l *lease) end(response *status.Error) {
 	if l.ended != nil {
 		return
@@ -458,7 +458,7 @@ func (l *lease) report() *wire.LeaseResponse {
 		StepDown:   l.reportedStepDown,
 		Restarting: l.suspended,
 	}
-	if l.terms.SharedClock {
+	if l.terms.SameClock {
 		response.NowNS = int64(now)
 		response.DeadlineNS = int64(deadline)
 	}

@@ -135,14 +135,14 @@ func (s *Server) openAndLockLease(
 	granted permit,
 ) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
-		TTL:         milliseconds(max(0, request.TTLMS)),
-		Shared:      request.Shared,
-		Polls:       request.PollMS > 0,
-		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
+		TTL:       milliseconds(max(0, request.TTLMS)),
+		Shared:    request.Shared,
+		Polls:     request.PollMS > 0,
+		SameClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.prefix = from.Prefix
 	created.retriable = request.Secret != ""
-	if created.terms.SharedClock && s.canSee(request.Process) {
+	if created.terms.SameClock && s.canSee(request.Process) {
 		created.terms.Caller = request.Process
 	}
 	created.mu.Lock() // Other calls must not see the lease before it has started to wait.
@@ -229,12 +229,12 @@ func (l *lease) abandon() {
 
 // renew serves POST /v1/locks/{name}/renew.
 func (s *Server) renew(ctx context.Context, name string, request *wire.RenewRequest) (any, error) {
-	return s.watch(ctx, name, &wire.WatchRequest{Secret: request.Secret})
+	return s.renewAndWait(ctx, name, &wire.WatchRequest{Secret: request.Secret})
 }
 
-// watch serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response until
-// the lease changes or wait_ms has passed.
-func (s *Server) watch(ctx context.Context, name string, request *wire.WatchRequest) (any, error) {
+// renewAndWait serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response
+// until the lease changes or wait_ms has passed.
+func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.WatchRequest) (any, error) {
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -267,7 +267,7 @@ func (s *Server) watch(ctx context.Context, name string, request *wire.WatchRequ
 		tokenDecided := request.Token && l.tokenDecided()
 		return tokenDecided || l.stepDown() != known
 	}
-	// The error means that too many calls are blocking already. The watch then responds at once,
+	// The error means that too many calls are blocking already. This call then responds at once,
 	// like a plain renewal.
 	_ = l.await(ctx, pollTime(ctx, request.WaitMS), changed)
 	l.sync()

@@ -23,7 +23,7 @@ const (
 type limits struct {
 	leases  int // Callers that hold a lock or wait for one.
 	conns   int // All connections.
-	blocked int // Connections that are reserved for blocking acquire and watch calls.
+	blocked int // Connections that are reserved for blocking acquisitions and renewals.
 }
 
 // limits returns the current limits on leases and connections.

@@ -89,7 +89,7 @@ func (l *lease) followToken(from caller) {
 	if from.validity == nil {
 		return
 	}
-	l.stopTokenWatch = context.AfterFunc(from.validity.ctx, func() {
+	l.stopTokenMonitor = context.AfterFunc(from.validity.ctx, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.token.validity == from.validity {
@@ -99,8 +99,8 @@ func (l *lease) followToken(from caller) {
 }
 
 func (l *lease) stopFollowing() {
-	if l.stopTokenWatch != nil {
-		l.stopTokenWatch()
+	if l.stopTokenMonitor != nil {
+		l.stopTokenMonitor()
 	}
 }
 

@@ -52,7 +52,7 @@ func (s *Server) newRoutes() []route {
 	return []route{
 		{post, acquirePattern, access.RoleLock, oneLease, s.serveAcquire},
 		{post, lockPattern + "/renew", access.RoleLock, oneLease, withBody(validateRenew, s.renew)},
-		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.watch)},
+		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.renewAndWait)},
 		{post, lockPattern + "/release", access.RoleLock, oneLease, withBody(validateRelease, s.release)},
 		{post, lockPattern + "/begin", access.RoleLock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", access.RoleLock, oneLease, withStorage(s, writes, validateFinish, s.finish)},

@@ -51,13 +51,13 @@ type Config struct {
 	// Clock reads the clock on which proxy.Lease.Deadline is measured.
 	Clock func() time.Duration
 	// BootID identifies the current boot of this machine, so that a caller with the same ID is
-	// known to read the same Clock. If it is empty, the agent does not watch the processes of
+	// known to read the same Clock. If it is empty, the agent does not monitor the processes of
 	// callers.
 	BootID string
 	// PIDNamespace identifies the PID namespace in which Processes looks up process IDs.
 	PIDNamespace uint64
 	// Processes reports whether callers and their commands are still running. If it is nil, the server
-	// watches no process.
+	// monitors no process.
 	Processes Processes
 	// IsOwnIP reports whether an IP address belongs to the agent's host. If it is nil, only loopback
 	// addresses and the address that a caller has dialed do.
@@ -96,14 +96,14 @@ type Server struct {
 	cache      *inspectionCache
 	liveness   liveness
 
-	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
+	exitMonitors atomic.Int64 // The number of leases that wait for the exit of a process.
 
 	stop        atomic.Pointer[stopMode] // It is nil until the server begins to stop.
 	closing     chan struct{}            // Closed when the server begins to stop.
 	nodeStopped atomic.Bool              // Set by FollowNode.
 }
 
-// New returns a server that has taken over the leases of the previous agent. Call Serve to accept
+// New returns a server that has resumed the leases of the previous agent. Call Serve to accept
 // requests.
 func New(cfg Config) *Server {
 	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, MaxLeases)

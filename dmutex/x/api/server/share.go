@@ -23,9 +23,9 @@ const (
 	// maxRequestedSlots limits the slots that the node requests for waiting callers with a prefix.
 	// The node requests all slots of a semaphore at once, and a larger burst delays other locks.
 	maxRequestedSlots = 2048
-	// maxExitWatches limits the leases with a prefix that wait for the exit of a process. Further
+	// maxExitMonitors limits the leases with a prefix that wait for the exit of a process. Further
 	// leases are only checked every recheckInterval, because more checks would use up the CPU.
-	maxExitWatches = 1024
+	maxExitMonitors = 1024
 	// maxTurns limits the calls with a prefix that wait for a processor.
 	maxTurns = 32
 )
@@ -77,7 +77,7 @@ func newPools() *pools {
 		cached:      pool{resource: "cached inspections", limit: maxCached, linger: cacheTime},
 		pages:       pool{resource: "responses to status pages", limit: 16},
 		slots:       pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
-		exits:       pool{resource: "waits for the exit of a process", limit: maxExitWatches},
+		exits:       pool{resource: "waits for the exit of a process", limit: maxExitMonitors},
 		updates:     pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
 		scans:       pool{resource: "reads of values", limit: proxy.MaxScans},
 		inspections: pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},

@@ -170,7 +170,7 @@ func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
 		c.server.SetTokens(adminOf("a"))
 		c.server.pools.exits.limit = 8
 		c.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
-		if got := c.server.exitWatches.Load(); got != 4 {
+		if got := c.server.exitMonitors.Load(); got != 4 {
 			t.Errorf("%d leases wait for an exit, want 4", got)
 		}
 		c.processes.kill(callerPID)

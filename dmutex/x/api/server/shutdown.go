@@ -170,7 +170,7 @@ func (l *lease) saveIfStopping() {
 	l.held.SetNote(note)
 }
 
-// restoreLeases takes over the leases of the previous agent. It skips a lease that was granted too
+// restoreLeases resumes the leases of the previous agent. It skips a lease that was granted too
 // late for its TTL and expiry to be saved. Such a lease expires unless its caller repeats the
 // acquire call.
 func (s *Server) restoreLeases() {

@@ -24,7 +24,7 @@ const (
 	MaxLimit = 10_000
 
 	inspectTimeout = 2 * time.Second
-	actionTimeout  = 3 * inspectTimeout // A handoff inspects the lock, and then waits for two nodes.
+	actionTimeout  = 3 * inspectTimeout // A step-down inspects the lock, and then waits for two nodes.
 	scanTimeout    = 2 * inspectTimeout // The limit for a read of values or jobs without a lock.
 )
 

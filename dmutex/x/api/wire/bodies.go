@@ -68,7 +68,7 @@ type Process struct {
 	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
 	Start uint64 `json:"start"`
 	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does
-	// not watch the process. Only [AcquireRequest.Process] needs it.
+	// not monitor the process. Only [AcquireRequest.Process] needs it.
 	Namespace uint64 `json:"namespace,omitempty"`
 }
 
@@ -79,7 +79,7 @@ type RenewRequest struct {
 }
 
 // WatchRequest is the body of POST /v1/locks/{name}/watch, which renews a lease and then waits for
-// the lease to change.
+// the lease to change. Despite its name, that call does not observe the holders of the lock.
 type WatchRequest struct {
 	// Secret identifies the lease.
 	Secret string `json:"secret"`

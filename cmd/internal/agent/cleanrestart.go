@@ -11,13 +11,13 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// successorCheckTime limits checkSuccessor, which may have to wait for a disk or a name server.
-const successorCheckTime = time.Second
+// restartCheckTime limits checkCleanRestart, which may have to wait for a disk or a name server.
+const restartCheckTime = time.Second
 
-// checkSuccessor returns an error if an agent that starts with the present files could not take
-// over the leases of this one. It returns nil if it cannot tell in time.
-func (c *config) checkSuccessor(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, successorCheckTime)
+// checkCleanRestart returns an error if an agent that starts with the present files could not
+// resume the leases of this one. It returns nil if it cannot tell in time.
+func (c *config) checkCleanRestart(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, restartCheckTime)
 	defer cancel()
 	result := make(chan error, 1)
 	go func() { result <- c.compareWithFiles(ctx) }()
@@ -29,7 +29,7 @@ func (c *config) checkSuccessor(ctx context.Context) error {
 	}
 }
 
-// compareWithFiles implements checkSuccessor. It reads no pipe, whose content is for the next
+// compareWithFiles implements checkCleanRestart. It reads no pipe, whose content is for the next
 // agent.
 func (c *config) compareWithFiles(ctx context.Context) error {
 	if checkRegular(c.File) != nil {
