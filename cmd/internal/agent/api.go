@@ -54,9 +54,9 @@ func (c *config) parseEndpoints() (err error) {
 		if c.endpoints, err = access.ParseEndpoints(c.api); err != nil {
 			return fmt.Errorf("--api: %w", err)
 		}
-	case !c.Host.HasSockets():
+	case !c.options.Host.HasSockets():
 		c.endpoints.Port = access.DefaultPort
-	case c.Dev: // Unlike a real agent, it does not create the machine's directory.
+	case c.options.Dev: // Unlike a real agent, it does not create the machine's directory.
 		c.endpoints = access.Endpoints{Socket: access.DefaultSocket(), Port: access.DefaultPort}
 	default:
 		c.endpoints = access.DefaultEndpoints()
@@ -67,10 +67,10 @@ func (c *config) parseEndpoints() (err error) {
 // checkDevSocket keeps --dev from becoming the machine's agent by accident. The jobs of the machine
 // would then run although other hosts hold their locks.
 func (c *config) checkDevSocket() error {
-	if !c.Dev || c.endpoints.Socket != access.SystemSocket {
+	if !c.options.Dev || c.endpoints.Socket != access.SystemSocket {
 		return nil
 	}
-	if c.Flags.Changed("api") && access.HasSystemDir() { // This is a sidecar for development.
+	if c.options.Flags.Changed("api") && access.HasSystemDir() { // This is a sidecar for development.
 		return nil
 	}
 	return fmt.Errorf(`%s is reserved for this machine's real agent: run "export DMUTEX_API=$HOME/dmutex.sock" `+
@@ -148,7 +148,7 @@ func (c *config) listenAt(addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	listener, err := c.Host.Listen("tcp", resolved.String())
+	listener, err := c.options.Host.Listen("tcp", resolved.String())
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on the API address %s: %w", addr, err)
 	}
@@ -163,13 +163,13 @@ func (c *config) isExposed() bool { return c.port != nil && !c.port.IP.IsLoopbac
 func (c *config) lacksSocket() bool {
 	isSecured := c.keysDir != "" || c.hasSecret
 	isProtected := c.apiCert != nil && c.tokens != nil
-	return isSecured && c.Host.HasSockets() && c.endpoints.Socket == "" && !isProtected
+	return isSecured && c.options.Host.HasSockets() && c.endpoints.Socket == "" && !isProtected
 }
 
 // usesOwnSocket reports whether a real agent has the default socket of its user, and not that of
 // the machine.
 func (c *config) usesOwnSocket() bool {
-	return !c.Dev && c.api == "" && c.Host.HasSockets() && c.endpoints.Socket != access.SystemSocket
+	return !c.options.Dev && c.api == "" && c.options.Host.HasSockets() && c.endpoints.Socket != access.SystemSocket
 }
 
 // socketWarnings returns what --check reports about the socket. A path that this user cannot use is

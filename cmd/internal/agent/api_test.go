@@ -42,7 +42,7 @@ func TestCheckWarnsOfAFileInPlaceOfTheSocket(t *testing.T) {
 	if !access.HasSockets {
 		t.Skip("this system has no sockets")
 	}
-	c := &config{endpoints: access.Endpoints{Socket: "/dev/null"}, Options: Options{Host: OrLocal(nil)}}
+	c := &config{endpoints: access.Endpoints{Socket: "/dev/null"}, options: Options{Host: OrLocal(nil)}}
 	if got := fmt.Sprint(c.socketWarnings()); !strings.Contains(got, "/dev/null exists") {
 		t.Errorf("got %s, want a warning about that file", got)
 	}

@@ -22,7 +22,7 @@ func (c *config) runningAgent(ctx context.Context) *status.Node {
 		cfg.Addr = dialAddr(c.port)
 		cfg.TLS = c.apiCert.selfTLS(c.port.IP == nil || c.port.IP.IsLoopback() || c.port.IP.IsUnspecified())
 	}
-	if cfg.Addr == "" || c.Dev {
+	if cfg.Addr == "" || c.options.Dev {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runningTimeout)

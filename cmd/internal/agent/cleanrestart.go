@@ -32,10 +32,10 @@ func (c *config) checkCleanRestart(ctx context.Context) error {
 // compareWithFiles implements checkCleanRestart. It reads no pipe, whose content is for the next
 // agent.
 func (c *config) compareWithFiles(ctx context.Context) error {
-	if checkRegular(c.File) != nil {
+	if checkRegular(c.options.File) != nil {
 		return nil
 	}
-	next, err := read(c.Options)
+	next, err := read(c.options)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func TestSettingsThatRuleOutACleanRestart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(c.File, []byte(text(common+file)), 0o600); err != nil {
+		if err := os.WriteFile(c.options.File, []byte(text(common+file)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got := c.compareWithFiles(t.Context()); !strings.Contains(fmt.Sprint(got), want) {

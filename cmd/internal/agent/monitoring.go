@@ -55,7 +55,7 @@ func (c *config) monitoringWarnings(running bool) []string {
 	if addr == "" || err != nil {
 		return nil
 	}
-	listener, err := listenMonitoring(c.Host, addr)
+	listener, err := listenMonitoring(c.options.Host, addr)
 	switch {
 	case err == nil:
 		_ = listener.Close()

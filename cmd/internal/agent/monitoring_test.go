@@ -65,7 +65,7 @@ func TestMonitoringFollowsItsSetting(t *testing.T) {
 	log, _ := logtest.NewNullLogger()
 	m := &monitoringListener{host: host, serve: func(net.Listener) error { return nil }, log: log, problems: &reporter{log: log}}
 	c := defaultConfig()
-	c.Host = host
+	c.options.Host = host
 	for _, step := range [][2]string{{taken, ""}, {first, first}, {first, first}, {second, second}, {taken, second}, {"", ""}} {
 		m.moveTo(t.Context(), step[0])
 		m.problems.(*reporter).want(t, problem.MonitoringFailed, step[0] == taken)

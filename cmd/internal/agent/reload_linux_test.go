@@ -248,7 +248,7 @@ func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
 		r := &reloadTest{t: t}
 		log, _ := test.NewNullLogger()
 		reloader := newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)}, &reporter{log: log})
-		reloader.certs[0].certificates = r
+		reloader.certs[0].loaded = r
 		go reloader.run(t.Context(), nil)
 		r.wantReloads(3*certPollInterval, 1, "after the start")
 	})

@@ -50,21 +50,20 @@ type address struct {
 // agent is one IP address and port of an address. A lease keeps its agent, so a later answer of the
 // name server cannot redirect its calls.
 type agent struct {
-	*address
-
-	ip     netip.Addr // It is zero for a name that Config.DialNames leaves unresolved.
-	ipPort string
+	address *address
+	ip      netip.Addr // It is zero for a name that Config.DialNames leaves unresolved.
+	ipPort  string
 }
 
 // String names the agent in an error.
 func (a agent) String() string {
 	switch {
-	case a.isSocket():
-		return a.socket()
-	case a.isName:
-		return a.hostPort + a.prefix + " (" + a.ip.String() + ")"
+	case a.address.isSocket():
+		return a.address.socket()
+	case a.address.isName:
+		return a.address.hostPort + a.address.prefix + " (" + a.ip.String() + ")"
 	}
-	return a.hostPort + a.prefix
+	return a.address.hostPort + a.address.prefix
 }
 
 // parseAddresses parses [Config.Addr].

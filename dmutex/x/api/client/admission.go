@@ -40,27 +40,26 @@ type admitter struct {
 
 // permit is the state of one call at an admitter.
 type permit struct {
-	admission.Call
-
+	call     admission.Call
 	direct   bool
 	admitted chan struct{}
 }
 
 // enter adds a new call. The call may be sent when p.admitted is closed, and must leave in the end.
 func (ad *admitter) enter(t admission.Call) *permit {
-	p := &permit{Call: t, admitted: make(chan struct{})}
-	p.Admit = func() { close(p.admitted) }
+	p := &permit{call: t, admitted: make(chan struct{})}
+	p.call.Admit = func() { close(p.admitted) }
 	ad.mu.Lock()
 	defer ad.mu.Unlock()
 	if ad.controller.Len() == 0 {
 		ad.silentSince = ad.clock()
 	}
-	p.direct = ad.direct < maxDirect && !ad.controller.Full() && !ad.controller.Has(p.Lock)
+	p.direct = ad.direct < maxDirect && !ad.controller.Full() && !ad.controller.Has(p.call.Lock)
 	if p.direct {
 		ad.direct++
 	}
-	if p.direct || ad.controller.Enter(&p.Call, ad.clock()) {
-		p.Admit()
+	if p.direct || ad.controller.Enter(&p.call, ad.clock()) {
+		p.call.Admit()
 	}
 	return p
 }
@@ -80,9 +79,9 @@ func (ad *admitter) leave(p *permit) {
 		p.direct = false
 		ad.direct--
 	}
-	ad.controller.Remove(&p.Call)
-	if !ad.controller.Has(p.Lock) {
-		delete(ad.holders, p.Lock)
+	ad.controller.Remove(&p.call)
+	if !ad.controller.Has(p.call.Lock) {
+		delete(ad.holders, p.call.Lock)
 	}
 	for ad.controller.AdmitNext(ad.clock()) {
 	}
@@ -94,9 +93,9 @@ func (ad *admitter) adjustLimit(p *permit, response *wire.LeaseResponse, err err
 	ad.mu.Lock()
 	defer ad.mu.Unlock()
 	if err == nil {
-		ad.controller.Answered(&p.Call, ad.clock()-time.Duration(response.ServiceMS)*time.Millisecond)
+		ad.controller.Answered(&p.call, ad.clock()-time.Duration(response.ServiceMS)*time.Millisecond)
 	} else if queued, ok := errors.AsType[*status.Error](err); !ok || queued.Holder == "" {
-		ad.controller.Abandon(&p.Call, ad.clock())
+		ad.controller.Abandon(&p.call, ad.clock())
 	}
 }
 
@@ -173,7 +172,7 @@ func (c *Client) await(ctx context.Context, p *permit, next func() time.Duration
 			return context.Cause(ctx)
 		case <-time.After(next()):
 		}
-		if err := check(c.admitter.obstacle(p.Lock, c.addr())); err != nil {
+		if err := check(c.admitter.obstacle(p.call.Lock, c.addr())); err != nil {
 			return err
 		}
 	}

@@ -122,7 +122,7 @@ func (l *agentList) isThisHost(ip netip.Addr) bool {
 // local user can take that port while the agent restarts, so it must not replace the socket.
 func (l *agentList) isBesideSocket(a agent) bool {
 	hasSocket := slices.ContainsFunc(l.addresses, (*address).isSocket)
-	return hasSocket && !a.isSocket() && a.ip.IsValid() && l.isThisHost(a.ip)
+	return hasSocket && !a.address.isSocket() && a.ip.IsValid() && l.isThisHost(a.ip)
 }
 
 // recheck looks up the names again in the background, because an agent has failed.
@@ -221,6 +221,6 @@ func (l *agentList) collect() {
 
 // weight returns the sort key of an agent, which differs between clients.
 func (l *agentList) weight(a agent) []byte {
-	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort + a.prefix))
+	hash := sha256.Sum256([]byte(l.seed + " " + a.ipPort + a.address.prefix))
 	return hash[:]
 }

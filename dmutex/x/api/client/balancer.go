@@ -119,10 +119,10 @@ func (c *Client) askName(ctx context.Context, to agent, path string) string {
 // the one that has granted the lease.
 func (l *Lease) checkNewConnection(ctx context.Context) error {
 	known := l.client.responders.get(l.agent).name
-	if known == "" || l.agent.isSocket() {
+	if known == "" || l.agent.address.isSocket() {
 		return nil
 	}
-	l.agent.transport.CloseIdleConnections()
+	l.agent.address.transport.CloseIdleConnections()
 	if name := l.client.askName(ctx, l.agent, lockPath(l.name)+"/renew"); name == "" || name == known {
 		return nil
 	}

@@ -228,13 +228,13 @@ func newRequest(to agent, method, target string, body any) (*http.Request, error
 		}
 		content = bytes.NewReader(text)
 	}
-	request, err := http.NewRequest(method, to.prefix+target, content)
+	request, err := http.NewRequest(method, to.address.prefix+target, content)
 	if err != nil {
 		return nil, err
 	}
-	request.URL.Scheme = to.scheme
+	request.URL.Scheme = to.address.scheme
 	request.URL.Host = to.ipPort
-	request.Host = to.authority
+	request.Host = to.address.authority
 	// A nil Idempotency-Key is not sent, but it lets net/http retry the request if the agent has
 	// just closed an idle connection. A retry is safe, because no call takes effect twice.
 	request.Header["Idempotency-Key"] = nil
@@ -262,8 +262,8 @@ func (c *Client) send(ctx context.Context, to agent, request *http.Request, resu
 	}))
 }
 
-// explainRotation turns a rejection of the credentials into a temporary error, if they may be in the
-// middle of a rotation.
+// explainRotation turns a rejection of the credentials into a temporary error, if they may be in
+// the middle of a rotation.
 func (c *Client) explainRotation(to agent, err error) error {
 	if !c.creds.isRotating(err) {
 		return err
@@ -293,7 +293,7 @@ func (c *Client) exchange(
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := c.cfg.Clock()
-	response, err := to.transport.RoundTrip(request.WithContext(limited))
+	response, err := to.address.transport.RoundTrip(request.WithContext(limited))
 	if err == nil {
 		err = decodeResponse(response, result)
 	}

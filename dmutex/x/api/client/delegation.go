@@ -54,18 +54,18 @@ type Delegation struct {
 func (l *Lease) Delegate() Delegation {
 	d := Delegation{
 		Lock:   l.name,
-		Agent:  l.agent.scheme + "://" + l.agent.ipPort + l.agent.prefix,
+		Agent:  l.agent.address.scheme + "://" + l.agent.ipPort + l.agent.address.prefix,
 		Secret: l.valueSecret,
 		TTLMS:  l.ttl.Milliseconds(),
 	}
-	if l.agent.isSocket() {
+	if l.agent.address.isSocket() {
 		d.Agent = l.Agent()
 	}
-	if l.agent.authority != l.agent.ipPort {
-		d.Host = l.agent.authority
+	if l.agent.address.authority != l.agent.ipPort {
+		d.Host = l.agent.address.authority
 	}
-	if l.agent.tls != nil {
-		d.ServerName = l.agent.tls.ServerName
+	if l.agent.address.tls != nil {
+		d.ServerName = l.agent.address.tls.ServerName
 	}
 	return d
 }

@@ -100,10 +100,10 @@ func (l *Lease) Slot() int { return l.slot }
 // Agent returns the socket, or the IP address and port, of the agent that has granted the lease.
 // Behind a gateway, the path follows the port.
 func (l *Lease) Agent() string {
-	if l.agent.isSocket() {
-		return l.agent.socket()
+	if l.agent.address.isSocket() {
+		return l.agent.address.socket()
 	}
-	return l.agent.ipPort + l.agent.prefix
+	return l.agent.ipPort + l.agent.address.prefix
 }
 
 // TTL returns [Options.TTL], or the members' lease TTL if that is zero.

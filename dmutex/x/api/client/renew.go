@@ -229,7 +229,7 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	}
 	request = withToken(ctx, request, l.apiToken(ctx))
 	request.Close = true
-	conn, err := l.agent.dial(ctx, "tcp", l.agent.ipPort)
+	conn, err := l.agent.address.dial(ctx, "tcp", l.agent.ipPort)
 	if err != nil {
 		return nil, err
 	}

@@ -115,7 +115,7 @@ func (s *Server) awaitAdmission(ctx context.Context, name string, request *wire.
 	granted := takeScreenedPermit(ctx)
 	if granted.free == nil && !s.isRepetition(name, request) {
 		from := callerOf(ctx)
-		call := s.newCallOf(name, from.Prefix, request, pollTime(ctx, request.PollMS))
+		call := s.newCallOf(name, from.scope.Prefix, request, pollTime(ctx, request.PollMS))
 		var err error
 		if granted, err = s.awaitPermit(call, newHandlerBlocker(ctx.Done(), from.validity.revoked())); err != nil {
 			return permit{}, err

@@ -31,8 +31,7 @@ type tokenHash = [sha256.Size]byte
 
 // caller is what the user or the API token of a request permits. The zero value permits nothing.
 type caller struct {
-	access.Scope
-
+	scope    access.Scope
 	validity *validity // The lifetime of the token, or nil if no token is required.
 	hash     tokenHash // The hash of the token, or zero if no token is required.
 	retired  bool      // The token is no longer in the list, and is valid only for existing leases.
@@ -56,17 +55,17 @@ type usedToken struct {
 type callerKey struct{}
 
 // unrestricted is the caller that has every permission.
-func unrestricted() caller { return caller{Scope: access.Scope{Role: access.RoleAdmin}} }
+func unrestricted() caller { return caller{scope: access.Scope{Role: access.RoleAdmin}} }
 
 // isCurrent reports whether the caller has a token that is in the agent's list, or needs none.
-func (c caller) isCurrent() bool { return c.Role != access.RoleNone && !c.retired }
+func (c caller) isCurrent() bool { return c.scope.Role != access.RoleNone && !c.retired }
 
 // share returns the share of the agent's resources against which the caller's queries count.
 func (c caller) share() string {
 	if c.statusOnly {
 		return statusOnlyShare
 	}
-	return c.Prefix
+	return c.scope.Prefix
 }
 
 // authorize returns an error unless the caller may use a route for the named lock.
@@ -77,19 +76,19 @@ func (c caller) authorize(to *route, name string) error {
 		return nil
 	case c.statusOnly:
 		return authorizeStatusOnly(to)
-	case c.Role == access.RoleNone, c.retired && !ofLease:
+	case c.scope.Role == access.RoleNone, c.retired && !ofLease:
 		return errUnauthorized()
 	case to.reach == oneLock, ofLease:
 		return c.require(to.role, name)
-	case to.reach == allLocks && c.Prefix != "":
+	case to.reach == allLocks && c.scope.Prefix != "":
 		return c.denied(to.role, "without a prefix, because the response can name any lock")
 	}
-	return c.require(to.role, c.Prefix)
+	return c.require(to.role, c.scope.Prefix)
 }
 
 // require returns an error unless the caller has a role for the named lock.
 func (c caller) require(role access.Role, name string) error {
-	if c.Role < role || !c.Covers(name) {
+	if c.scope.Role < role || !c.scope.Covers(name) {
 		return c.denied(role, fmt.Sprintf("for the lock %.255q", name))
 	}
 	return nil
@@ -99,9 +98,9 @@ func (c caller) denied(role access.Role, where string) error {
 	if c.validity == nil && c.uid != "" {
 		return errNotAdministrator()
 	}
-	has := "the role " + c.Role.String()
-	if c.Prefix != "" {
-		has += fmt.Sprintf(" for names that begin with %q", c.Prefix)
+	has := "the role " + c.scope.Role.String()
+	if c.scope.Prefix != "" {
+		has += fmt.Sprintf(" for names that begin with %q", c.scope.Prefix)
 	}
 	return status.CodePermissionDenied.Errorf(
 		`this call needs the role %[1]v %[2]s, but the API token has %[3]s: `+
@@ -145,7 +144,7 @@ func (a *authenticator) setTokens(tokens []string) {
 	for _, token := range tokens {
 		hash := sha256.Sum256([]byte(token))
 		scope, _, _ := access.ParseToken(token) // The scope of a malformed token permits nothing.
-		c := caller{Scope: scope, hash: hash, validity: a.callers[hash].validity}
+		c := caller{scope: scope, hash: hash, validity: a.callers[hash].validity}
 		if c.validity == nil || !c.validity.reinstate() {
 			c.validity = newValidity()
 			added[hash] = c
@@ -171,7 +170,8 @@ func (a *authenticator) setTokens(tokens []string) {
 // unless one of the added tokens replaces it.
 func (a *authenticator) revocationTime(removed caller, added map[tokenHash]caller) time.Duration {
 	for _, c := range added {
-		if c.isCurrent() && c.Prefix == removed.Prefix && min(c.Role, removed.Role) >= access.RoleLock {
+		bothMayLock := min(c.scope.Role, removed.scope.Role) >= access.RoleLock
+		if c.isCurrent() && c.scope.Prefix == removed.scope.Prefix && bothMayLock {
 			return a.clock() + retirementTime
 		}
 	}
@@ -185,7 +185,7 @@ func (a *authenticator) save(c caller) usedToken {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.Prefix), Until: c.validity.until}
+	return usedToken{Hash: c.hash[:], PrefixBytes: len(c.scope.Prefix), Until: c.validity.until}
 }
 
 // restore returns the token of a lease that the previous agent has saved. A token that is no longer
@@ -199,7 +199,7 @@ func (a *authenticator) restore(token usedToken, lock string) caller {
 	defer a.mu.Unlock()
 	if _, known := a.callers[hash]; !known && len(a.callers) > 0 {
 		scope := access.Scope{Role: access.RoleLock, Prefix: lock[:token.PrefixBytes]}
-		c := caller{Scope: scope, hash: hash, validity: newValidity(), retired: true}
+		c := caller{scope: scope, hash: hash, validity: newValidity(), retired: true}
 		c.validity.endAt(cmp.Or(token.Until, a.revocationTime(c, a.callers)), a.clock())
 		a.callers[hash] = c
 	}
@@ -232,11 +232,11 @@ func (a *authenticator) identify(r *http.Request) caller {
 // permissionsOf chooses between the token of a request and the user of its connection.
 func (a *authenticator) permissionsOf(user caller, r *http.Request) caller {
 	switch {
-	case user.Role == access.RoleAdmin && r.Header["Authorization"] == nil:
+	case user.scope.Role == access.RoleAdmin && r.Header["Authorization"] == nil:
 		return user
 	case a.requiresToken(), mountOf(r.Context()) != nil:
 		return a.identifyToken(hashOf(r))
-	case user.Role != access.RoleNone:
+	case user.scope.Role != access.RoleNone:
 		return user
 	case a.hasSocket.Load():
 		return statusOnlyCaller()

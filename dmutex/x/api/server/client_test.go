@@ -64,7 +64,7 @@ func TestClientContextEndsBeforeARivalAcquiresTheLock(t *testing.T) {
 	for name, fault := range map[string]func(c *cluster){
 		"partition":        func(c *cluster) { c.nodes.Links().Isolate("n01") },
 		"agent is stopped": (*cluster).stop,
-		"agent's API dies": func(c *cluster) { _ = c.server.http.Close() },
+		"agent's API dies": func(c *cluster) { _ = c.server.http.server.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
@@ -136,7 +136,7 @@ func TestClientKeepsItsDeadlineIfTheAgentForgetsTheLease(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		lease := c.lock(client.Options{})
 		deadline := lease.Deadline()
-		_ = c.server.http.Close()
+		_ = c.server.http.server.Close()
 		c.nodes.Kill("n01")
 		c.start()
 		sleep(testTTL / 2)

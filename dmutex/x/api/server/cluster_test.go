@@ -190,7 +190,7 @@ func (c *cluster) startAgent(host string) {
 
 func (c *cluster) killAgents() {
 	for _, a := range c.agents {
-		_ = a.http.Close()
+		_ = a.http.server.Close()
 		a.listener.process.Kill()
 	}
 	sleep(time.Minute)

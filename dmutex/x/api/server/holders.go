@@ -30,7 +30,7 @@ func indexOf(holders []status.Holder) string {
 
 // getHolders serves GET /v1/locks/{name}/holders.
 func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string) {
-	prefix := callerOf(r.Context()).Prefix
+	prefix := callerOf(r.Context()).scope.Prefix
 	index, waitMS, err := parseHoldersQuery(r)
 	if err == nil {
 		err = s.leases.takeSpareConn(prefix)
@@ -58,7 +58,7 @@ func (s *Server) awaitHolders(
 	wait time.Duration,
 ) (*wire.HoldersResponse, error) {
 	from := callerOf(ctx)
-	free, err := s.pools.watches.take(claim{from.Prefix, name, 1})
+	free, err := s.pools.watches.take(claim{from.scope.Prefix, name, 1})
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, reque
 	response, err := held.BeginJob(ctx, *request)
 	if err == nil && !response.Run {
 		s.logJob(ctx, name, held).Info("the job was " + response.Reason())
-	} else if callerOf(ctx).Role != access.RoleAdmin { // An attempt without a result also uses up the job.
+	} else if callerOf(ctx).scope.Role != access.RoleAdmin { // An attempt without a result also uses up the job.
 		logWrite(s.logJob(ctx, name, held), "an attempt of the job has begun", err)
 	}
 	return response, err

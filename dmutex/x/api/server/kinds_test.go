@@ -207,7 +207,7 @@ func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
 		blocker, opts := c.hold("n02", "y"), client.Options{Process: wire.Process{PID: callerPID, Start: callerPID}}
 		result := c.lockAll(map[string]client.Options{"x": opts, "y": opts})
 		sleep(time.Second)
-		_ = c.server.http.Close()
+		_ = c.server.http.server.Close()
 		c.nodes.Kill("n01")
 		c.start()
 		sleep(3 * testTTL)

@@ -140,7 +140,7 @@ func (s *Server) openAndLockLease(
 		Polls:     request.PollMS > 0,
 		SameClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
-	created.prefix = from.Prefix
+	created.prefix = from.scope.Prefix
 	created.retriable = request.Secret != ""
 	if created.terms.SameClock && s.canSee(request.Process) {
 		created.terms.Caller = request.Process
@@ -232,8 +232,8 @@ func (s *Server) renew(ctx context.Context, name string, request *wire.RenewRequ
 	return s.renewAndWait(ctx, name, &wire.WatchRequest{Secret: request.Secret})
 }
 
-// renewAndWait serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response
-// until the lease changes or wait_ms has passed.
+// renewAndWait serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its
+// response until the lease changes or wait_ms has passed.
 func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.WatchRequest) (any, error) {
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {

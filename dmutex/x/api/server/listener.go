@@ -38,8 +38,7 @@ const (
 // The API and the monitoring listener each have one. A connection is anonymous until a handler
 // calls [authenticateConn].
 type limitedServer struct {
-	*http.Server
-
+	server  *http.Server
 	limiter *connLimiter
 }
 
@@ -64,7 +63,7 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 	}
 	return limitedServer{
 		limiter: limiter,
-		Server: &http.Server{
+		server: &http.Server{
 			Handler:                      limitBody(limitAnonymousRequests(handler)),
 			DisableGeneralOptionsHandler: true, // That handler would bypass the limits.
 			ConnContext:                  withConn,
@@ -81,7 +80,7 @@ func newLimitedServer(handler http.Handler, maxConns func() int,
 // share the limits.
 func (s limitedServer) Serve(listener net.Listener) error {
 	limited := &limitedListener{Listener: listener, limiter: s.limiter, closed: make(chan struct{})}
-	if err := s.Server.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
+	if err := s.server.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil

@@ -36,7 +36,7 @@ func serveLimited(t *testing.T, handler http.Handler, secure bool) (dial func() 
 	}
 	server := newLimitedServer(handler, func() int { return 100 }, certificate, &Config{Log: logrus.New()})
 	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
+	t.Cleanup(func() { _ = server.server.Close() })
 	return dial
 }
 
@@ -178,7 +178,7 @@ func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { authenticateConn(w, r, "") })
 		server := newLimitedServer(handler, func() int { return 12 }, nil, &Config{Log: logrus.New()})
 		go func() { _ = server.Serve(listener) }()
-		defer server.Close()
+		defer server.server.Close()
 		from := func(host string) func() (net.Conn, error) {
 			process := network.Machine(host).Start()
 			return func() (net.Conn, error) { return process.Dial(t.Context(), "tcp", addr) }

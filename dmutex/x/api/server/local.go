@@ -27,15 +27,15 @@ func userOf(socket net.Conn) caller {
 	if !ok {
 		return caller{}
 	}
-	user := caller{Scope: access.Scope{Role: access.RoleLock}, uid: strconv.Itoa(local.UID)}
+	user := caller{scope: access.Scope{Role: access.RoleLock}, uid: strconv.Itoa(local.UID)}
 	if local.UID == 0 || local.UID == os.Geteuid() {
-		user.Role = access.RoleAdmin
+		user.scope.Role = access.RoleAdmin
 	}
 	return user
 }
 
 func statusOnlyCaller() caller {
-	return caller{Scope: access.Scope{Role: access.RoleRead}, statusOnly: true}
+	return caller{scope: access.Scope{Role: access.RoleRead}, statusOnly: true}
 }
 
 // authorizeStatusOnly permits the metrics, and what the status page needs. It refuses each route

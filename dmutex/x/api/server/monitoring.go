@@ -32,8 +32,8 @@ func (s *Server) ServeMonitoring(listener net.Listener) error {
 	m := &monitoring{server: s, scrapes: make(chan struct{}, s.monitoringConns()/2)}
 	server := newLimitedServer(checkOrigin(m, func() bool { return true }), s.monitoringConns, nil, &s.cfg)
 	// Otherwise a client could occupy its connection with requests whose responses it never reads.
-	server.SetKeepAlivesEnabled(false)
-	defer func() { _ = server.Close() }()
+	server.server.SetKeepAlivesEnabled(false)
+	defer func() { _ = server.server.Close() }()
 	err := server.Serve(listener)
 	if errors.Is(err, net.ErrClosed) {
 		return nil
@@ -70,7 +70,7 @@ func (m *monitoring) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.serveMetrics(w, r)
 	default:
 		// The role reveals the reason of /readyz. The metrics name the members anyway.
-		to.serve(w, caller{Scope: access.Scope{Role: access.RoleRead}}.attach(r), "")
+		to.serve(w, caller{scope: access.Scope{Role: access.RoleRead}}.attach(r), "")
 	}
 }
 

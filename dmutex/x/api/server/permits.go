@@ -23,8 +23,7 @@ type permits struct {
 }
 
 type permitGroup struct {
-	admission.Queue
-
+	queue    admission.Queue
 	used     int
 	movedAt  time.Duration // When the queue last advanced, or was last empty.
 	interval time.Duration // The average time between two turns.
@@ -40,7 +39,7 @@ func (p *permits) expectedWait(group string) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := p.groups[group]; g != nil {
-		return time.Duration(g.Len()) * g.interval
+		return time.Duration(g.queue.Len()) * g.interval
 	}
 	return 0
 }
@@ -59,15 +58,15 @@ func (p *permits) take(group string, call *admission.Call) (free func(), ok bool
 		p.groups[group] = g
 	}
 	free = sync.OnceFunc(func() { p.free(group, call) })
-	if g.used < p.limit && !g.Has(call.Lock) {
+	if g.used < p.limit && !g.queue.Has(call.Lock) {
 		g.used++
 		return free, true
 	}
 	now := p.clock()
-	if g.Len() == 0 {
+	if g.queue.Len() == 0 {
 		g.movedAt = now
 	}
-	g.Push(call, now)
+	g.queue.Push(call, now)
 	p.waiting.Add(1)
 	return free, false
 }
@@ -81,10 +80,10 @@ func (p *permits) free(group string, call *admission.Call) {
 	} else {
 		g.used--
 	}
-	g.Remove(call)
-	for g.used < p.limit && g.Len() > 0 {
+	g.queue.Remove(call)
+	for g.used < p.limit && g.queue.Len() > 0 {
 		now := p.clock()
-		next := g.Pop(now)
+		next := g.queue.Pop(now)
 		if next == nil {
 			break
 		}
@@ -95,7 +94,7 @@ func (p *permits) free(group string, call *admission.Call) {
 		p.waiting.Add(-1)
 		next.Admit()
 	}
-	if g.used+g.Len() == 0 {
+	if g.used+g.queue.Len() == 0 {
 		delete(p.groups, group)
 	}
 }

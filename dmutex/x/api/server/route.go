@@ -94,8 +94,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 		s.auth.refuse(w, r, err)
 		return
 	}
-	if to.role != access.RoleNone && from.Role != access.RoleNone && !from.statusOnly {
-		authenticateConn(w, r, from.Prefix)
+	if to.role != access.RoleNone && from.scope.Role != access.RoleNone && !from.statusOnly {
+		authenticateConn(w, r, from.scope.Prefix)
 	}
 	if to.reach == oneLease || to.reach == oneValue {
 		w.Header().Set(wire.AgentHeader, url.PathEscape(s.cfg.Node.Name()))

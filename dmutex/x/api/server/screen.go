@@ -94,7 +94,7 @@ func (s *Server) readCall(c *conn, in *screenedInput) (call newCall, keepAlive, 
 	}
 	isWhole := err == nil && reader.Buffered() == 0 && in.offset == len(in.data)
 	isValid := min(request.WaitMS, request.PollMS) >= 0 && max(request.WaitMS, request.PollMS) <= maxWaitMS
-	call = s.newCallOf(name, from.Prefix, &request, milliseconds(request.PollMS))
+	call = s.newCallOf(name, from.scope.Prefix, &request, milliseconds(request.PollMS))
 	return call, !r.Close, isWhole && isValid && !s.isRepetition(name, &request)
 }
 

@@ -136,8 +136,8 @@ func (s *Server) FollowNode(closing, stopped <-chan struct{}) {
 func (s *Server) closeConns(responseTime time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), responseTime)
 	defer cancel()
-	if s.http.Shutdown(ctx) != nil { // A client is not reading its response.
-		_ = s.http.Close()
+	if s.http.server.Shutdown(ctx) != nil { // A client is not reading its response.
+		_ = s.http.server.Close()
 	}
 }
 
@@ -188,7 +188,7 @@ func (s *Server) restoreLeases() {
 			l.terms.Caller = wire.Process{} // This agent runs in another PID namespace.
 		}
 		token := s.auth.restore(t.APIToken, saved.Lock)
-		l.prefix = token.Prefix
+		l.prefix = token.scope.Prefix
 		l.mu.Lock()
 		l.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous

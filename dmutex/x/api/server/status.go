@@ -141,7 +141,7 @@ func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (wire
 // selects reports whether a name satisfies the parameters prefix and match, and is within the
 // prefix of the caller's token.
 func selects(ctx context.Context, query url.Values, name string) bool {
-	return callerOf(ctx).Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
+	return callerOf(ctx).scope.Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
 		strings.Contains(name, query.Get("match"))
 }
 

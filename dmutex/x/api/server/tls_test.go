@@ -39,7 +39,7 @@ func serveOnLoopback(t *testing.T, cert *tls.Certificate) string {
 	}
 	server := New(cfg)
 	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.http.Close() })
+	t.Cleanup(func() { _ = server.http.server.Close() })
 	return strings.TrimPrefix(listener.Addr().String(), "127.0.0.1")
 }
 

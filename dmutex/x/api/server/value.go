@@ -93,7 +93,7 @@ func (s *Server) listValues(ctx context.Context, query url.Values) (wire.ValueLi
 	list := wire.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
 	limit, err := parseLimit(query)
 	// Omitting other names would not be enough, because Next could reveal one.
-	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).Prefix)
+	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).scope.Prefix)
 	if err != nil || !overlaps {
 		return wire.ValueList{Values: list.Values}, err
 	}

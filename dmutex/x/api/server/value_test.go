@@ -80,7 +80,7 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 			{"b/", "c", "", nil},
 		} {
 			scope, _ := access.NewScope("read", test.token)
-			ctx := (&caller{Scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
+			ctx := (&caller{scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
 			var got []string
 			for query := (url.Values{"prefix": {test.prefix}, "limit": {test.limit}}); ; {
 				page, err := server.listValues(ctx, query)
