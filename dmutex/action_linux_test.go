@@ -14,8 +14,8 @@ import (
 
 const restartSteps = "found abc abc, client x abc, client y abc, wait"
 
-// handOff asks the holder of l to step down, on the node c.
-func (cl *cluster) handOff(leaseID, successor string) error {
+// requestStepDown asks the holder of l to step down, on the node c.
+func (cl *cluster) requestStepDown(leaseID, successor string) error {
 	ctx, cancel := context.WithTimeout(cl.t.Context(), 2*testTTL)
 	defer cancel()
 	return cl.at("c").Mutex("l").RequestStepDown(ctx, UnlockRequest{LeaseID: leaseID, By: "ann", Successor: successor})
@@ -26,16 +26,16 @@ func TestStepDownIsASignalOfItsOwn(t *testing.T) {
 		runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
 			lease := mustLock(t, cl.at(holder).Mutex("l"))
 			next := waitInBackground(t, cl.at("b").Mutex("l"))
-			wantError(t, cl.handOff("", ""), nil)
+			wantError(t, cl.requestStepDown("", ""), nil)
 			time.Sleep(3 * testTTL)
 			if !async.IsClosed(lease.StepDownRequested()) || lease.Context().Err() != nil {
 				t.Errorf("%s: want the signal and a valid lease, got the cause %v", holder, context.Cause(lease.Context()))
 			}
 			mustUnlock(t, lease)
 			successor := testutil.Receive(t, next)
-			wantError(t, cl.handOff(lease.ID(), ""), ErrNotHeld)
+			wantError(t, cl.requestStepDown(lease.ID(), ""), ErrNotHeld)
 			cl.lockFor("a", proxy.Request{Host: "web"})
-			wantError(t, cl.handOff(lease.ID(), "web"), ErrNotHeld)
+			wantError(t, cl.requestStepDown(lease.ID(), "web"), ErrNotHeld)
 			if async.IsClosed(successor.StepDownRequested()) {
 				t.Errorf("%s: a late request has reached the next lease", holder)
 			}
@@ -60,7 +60,7 @@ func TestChosenSuccessorIsNext(t *testing.T) {
 					cl.do(down)
 				}
 				successor := fmt.Sprint("web", len(nodes)-1)
-				wantError(t, cl.handOff(holder.ID(), successor), nil)
+				wantError(t, cl.requestStepDown(holder.ID(), successor), nil)
 				if got := holder.StepDown(); got != (wire.StepDown{By: "ann", Successor: successor}) {
 					t.Errorf("%s: the holder has the request %+v", nodes, got)
 				}
@@ -77,26 +77,26 @@ func TestChosenSuccessorIsNext(t *testing.T) {
 func TestRefusedHandoffLeavesTheHolderAlone(t *testing.T) {
 	runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
 		lease := mustLock(t, cl.at("a").Mutex("l"))
-		wantError(t, cl.handOff("", "web"), ErrNoSuccessor, "start one on web first")
+		wantError(t, cl.requestStepDown("", "web"), ErrNoSuccessor, "start one on web first")
 		cl.lockFor("b", proxy.Request{Host: "reader", Shared: true})
 		cl.lockFor("y", proxy.Request{Host: "db"})
-		wantError(t, cl.handOff("", "reader"), ErrNoSuccessor, "choose one of db")
-		wantError(t, cl.handOff("", "a\n"), ErrInvalid)
+		wantError(t, cl.requestStepDown("", "reader"), ErrNoSuccessor, "choose one of db")
+		wantError(t, cl.requestStepDown("", "a\n"), ErrInvalid)
 		cl.do("cut y")
-		wantError(t, cl.handOff("", "db"), ErrNoSuccessor, "has not confirmed")
+		wantError(t, cl.requestStepDown("", "db"), ErrNoSuccessor, "has not confirmed")
 		if async.IsClosed(lease.StepDownRequested()) {
 			t.Error("the holder was asked to step down")
 		}
 		mustUnlock(t, lease)
 		time.Sleep(2 * testTTL)
-		wantError(t, cl.handOff("", "db"), ErrInvalid, "shared lock")
+		wantError(t, cl.requestStepDown("", "db"), ErrInvalid, "shared lock")
 	})
 }
 
 func TestStepDownSurvivesARestart(t *testing.T) {
 	runCluster(t, options{steps: restartSteps}, func(t *testing.T, cl *cluster) {
 		<-cl.lockFor("a", proxy.Request{Ticket: "t"})
-		wantError(t, cl.handOff("", ""), nil)
+		wantError(t, cl.requestStepDown("", ""), nil)
 		lease, err := proxy.Of(cl.run("a")).Claim(t.Context(), "l", "t")
 		if err != nil || lease.StepDown().By != "ann" {
 			t.Errorf("the claimed lease has lost the request: %v", err)
@@ -112,7 +112,7 @@ func TestLockAllStepsDownWhileItWaits(t *testing.T) {
 		time.Sleep(quiet)
 		next := waitInBackground(t, cl.at("b").Mutex("l"))
 		time.Sleep(quiet)
-		wantError(t, cl.handOff("", ""), nil)
+		wantError(t, cl.requestStepDown("", ""), nil)
 		mustUnlock(t, testutil.Receive(t, next))
 		mustUnlock(t, later)
 		wantError(t, testutil.Receive(t, done), nil)

@@ -35,7 +35,9 @@ func (l *loop) noteBacklog() {
 }
 
 // backlogCalls returns the number of calls that wait for admission in this process.
-func (l *loop) backlogCalls() int { return l.admission.Len() + int(l.node.proxyBacklog.Waiting.Load()) }
+func (l *loop) backlogCalls() int {
+	return l.admission.Len() + int(l.owner.proxyBacklog.Waiting.Load())
+}
 
 // isCongested reports whether load, and not a failure, explains late replies of the members.
 func (l *loop) isCongested() bool {
@@ -52,7 +54,7 @@ func (l *loop) enter(c *call) {
 	if c.mutex.opts.Backlog {
 		l.noteBacklog()
 	}
-	limit := cmp.Or(l.node.cfg.inputs().Limits.Calls, node.DefaultLimits().Calls)
+	limit := cmp.Or(l.owner.cfg.inputs().Limits.Calls, node.DefaultLimits().Calls)
 	switch {
 	case l.admission.Len() > 0 && len(l.calls)+len(l.leases) > limit: // The core counts only its own calls.
 		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name, Failure: node.FailOverloaded})
@@ -142,7 +144,7 @@ func (l *loop) checkAdmission() {
 		case c.admission.Waiting():
 			l.followWaiting(c)
 		// Other calls may succeed where this one cannot, for example because its TTL is too short.
-		case responsive && c.admission.AdmittedFor(l.uptime()) > l.node.ttl.pace()/3:
+		case responsive && c.admission.AdmittedFor(l.uptime()) > l.owner.ttl.pace()/3:
 			l.admission.Abandon(&c.admission, l.uptime())
 		}
 	}
@@ -155,13 +157,13 @@ func (l *loop) followWaiting(c *call) {
 	case c.try && !responsive: // The core soon fails the call, and contacts no member that is down.
 		l.admission.Remove(&c.admission)
 		l.start(c)
-	case c.try && l.since(c.began) > l.node.ttl.pace():
+	case c.try && l.since(c.began) > l.owner.ttl.pace():
 		l.failWaiting(c)
 	case c.waiting == nil:
 	case !responsive:
 		w := c.waitingFor(&node.Event{Lock: c.mutex.name, Wait: l.core.Obstacle(l.now)})
 		c.reportChange(w)
-	case l.since(c.began) > l.node.ttl.checkInterval():
+	case l.since(c.began) > l.owner.ttl.checkInterval():
 		w := c.waitingFor(&node.Event{Lock: c.mutex.name})
 		w.Overloaded = true
 		c.reportChange(w)

@@ -36,7 +36,7 @@ func checksDuring(l *Lease, d time.Duration) int {
 	lease := l.backend.(*localLease)
 	scheduled := make(map[int64]bool)
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		lease.node.step(func(*loop) { scheduled[int64(lease.checkAt)] = true })
+		lease.owner.step(func(*loop) { scheduled[int64(lease.checkAt)] = true })
 	}
 	return len(scheduled) - 1
 }

@@ -173,12 +173,12 @@ func TestNodeStopsIfItsCheckpointMayAppear(t *testing.T) {
 		if err := proxy.Of(cl.at("a")).Suspend(); err != nil {
 			t.Errorf("got %v, want that the node has stopped", err)
 		}
-		cl.wantHandoff(lease)
+		cl.wantCleanRestart(lease)
 	})
 }
 
-// wantHandoff restarts a, and checks that its next process keeps the lease.
-func (cl *cluster) wantHandoff(lease *Lease) {
+// wantCleanRestart restarts a, and checks that its next process keeps the lease.
+func (cl *cluster) wantCleanRestart(lease *Lease) {
 	cl.t.Helper()
 	if err := proxy.Of(cl.at("a")).Suspend(); err != nil || !errors.Is(lease.Unlock(), proxy.ErrSuspended) {
 		cl.t.Fatalf("got %v, want a suspended lease", err)
@@ -199,6 +199,6 @@ func TestLeaseSurvivesARestartInTheStartupWait(t *testing.T) {
 		if !statusOf(cl.at("a")).Starting {
 			t.Fatal("the startup wait is over")
 		}
-		cl.wantHandoff(lease)
+		cl.wantCleanRestart(lease)
 	})
 }

@@ -29,7 +29,7 @@ func TestLeaseSurvivesARestartWhateverOtherNodesHold(t *testing.T) {
 					}
 				}
 				cl.do("wait")
-				cl.wantHandoff(lease)
+				cl.wantCleanRestart(lease)
 				if err := others.Unlock(); err != nil {
 					t.Errorf("other nodes: %.200v", err)
 				}

@@ -116,7 +116,7 @@ func (m *matrix) SetAll(f func(from, to string) Link) {
 // Link implements [Faults].
 func (m *matrix) Link(from, to string) Link {
 	m.check(from, to)
-	l, _ := m.net.Direction(from, to).Watch()
+	l, _ := m.net.Direction(from, to).Current()
 	return Link(l)
 }
 

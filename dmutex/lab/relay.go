@@ -151,8 +151,8 @@ func (c *conn) serve() {
 // returns false if the connection is closed first.
 func (c *conn) awaitPath() bool {
 	for {
-		forward, changedForward := c.relay.forward.Watch()
-		back, changedBack := c.relay.back.Watch()
+		forward, changedForward := c.relay.forward.Current()
+		back, changedBack := c.relay.back.Current()
 		if !forward.Blocked() && !back.Blocked() {
 			return true
 		}
@@ -371,7 +371,7 @@ func (p *pipe) next() (chunk, bool) {
 func (p *pipe) hold(c chunk) bool {
 	due := c.due
 	for {
-		link, changed := p.dir.Watch()
+		link, changed := p.dir.Current()
 		now := time.Now()
 		if latest := now.Add(link.Delay + link.Jitter); changed != c.linkChanged && link.Loss == 0 &&
 			link.BytesPerSecond == 0 && due.After(latest) {

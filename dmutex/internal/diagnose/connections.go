@@ -37,7 +37,7 @@ func (m *Monitor) causes(missing []string) (causes []problem.Finding, silent []s
 	}
 	refused := make(map[string][]string)
 	for _, name := range missing {
-		code := codeOfRefusal(m.node.Network.Refusal(name))
+		code := codeOfRefusal(m.subject.Network.Refusal(name))
 		refused[code] = append(refused[code], name)
 	}
 	for _, code := range slices.Sorted(maps.Keys(refused)) {
@@ -50,16 +50,16 @@ func (m *Monitor) causes(missing []string) (causes []problem.Finding, silent []s
 
 // ownCause returns the problem for which this node can connect to no member, or zero.
 func (m *Monitor) ownCause() problem.Finding {
-	if addr := m.node.Network.MissingAddress(); addr != "" {
-		return problem.New(problem.AddressMissing, addr, m.node.Name)
+	if addr := m.subject.Network.MissingAddress(); addr != "" {
+		return problem.New(problem.AddressMissing, addr, m.subject.Name)
 	}
-	return problem.New(CheckCertificate(m.node.Credentials), "", m.node.Name)
+	return problem.New(CheckCertificate(m.subject.Credentials), "", m.subject.Name)
 }
 
 // isRefused reports whether there is a known cause for which this node cannot connect to a member.
 func (m *Monitor) isRefused(name string) bool {
 	causes, _ := m.causes([]string{name})
-	return name != m.node.Name && causes != nil
+	return name != m.subject.Name && causes != nil
 }
 
 // codeOfRefusal returns the problem behind a failed handshake, or "" if the reason identifies none.
@@ -109,7 +109,7 @@ func CheckCertificate(creds *mtls.Credentials) string {
 func (m *Monitor) TLSRefused(e mtls.Error, peer string, addr net.Addr, inbound bool) {
 	fields := status.Event{Node: peer, Addr: addr.String()}
 	switch code := codeOfRefusal(e.Reason); {
-	case CheckCertificate(m.node.Credentials) != "": // No connection can succeed, and the log says why.
+	case CheckCertificate(m.subject.Credentials) != "": // No connection can succeed, and the log says why.
 	case inbound: // The dialer can claim any name, so the name is not part of the key.
 		m.conditions.observe(string(e.Reason), problem.New(problem.InboundRefused, e.Error()), 0, fields)
 	case code != "":
@@ -162,7 +162,7 @@ func (m *Monitor) whyUnconnected(name string) string {
 		return f.Fact
 	}
 	if addr := m.addresses(name); addr != "" {
-		if _, err := m.node.Network.LookupFailure(addr); err != nil {
+		if _, err := m.subject.Network.LookupFailure(addr); err != nil {
 			return Reportable(advice.Add(err).Error())
 		}
 	}

@@ -115,9 +115,9 @@ const day = 24 * time.Hour
 // certify gives the node a certificate that is two minutes old.
 func certify(caLifetime time.Duration, option testca.Option) func(*fakeMember) {
 	return func(r *fakeMember) {
-		if r.monitor.node.Credentials == nil {
+		if r.monitor.subject.Credentials == nil {
 			ca := testca.New(r.t, testca.ValidFor(caLifetime))
-			r.monitor.node.Credentials = ca.Credentials(ca.Member("dmutex", "a", option))
+			r.monitor.subject.Credentials = ca.Credentials(ca.Member("dmutex", "a", option))
 			time.Sleep(2 * time.Minute)
 		}
 	}

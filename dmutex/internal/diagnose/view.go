@@ -37,7 +37,7 @@ type View struct {
 
 // View reads the core. Only the loop may call it.
 func (m *Monitor) View(core *node.Core, now node.Instant, closing, founding bool) *View {
-	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.node.Wall()}
+	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.subject.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)
 	settles := m.joining && !v.Settled
@@ -95,7 +95,7 @@ func (v *View) unansweredStep(name string) string {
 func (v *View) initAdvice() string {
 	// A member without a cluster answers that it is starting.
 	silent := v.names(func(p *node.PeerStatus) bool { return !p.Self && !p.Starting })
-	heardByClient := v.monitor.node.Client && len(silent) < len(v.Peers)
+	heardByClient := v.monitor.subject.Client && len(silent) < len(v.Peers)
 	switch {
 	case v.names(func(p *node.PeerStatus) bool { return p.Mismatch || v.monitor.isRefused(p.Name) }) != nil:
 		return "" // Such a member may well belong to a cluster.

@@ -68,8 +68,8 @@ func (d *Direction) change(f func(now *Link)) {
 	d.changed = make(chan struct{})
 }
 
-// Watch returns the current Link, and a channel that is closed when the Link changes.
-func (d *Direction) Watch() (Link, <-chan struct{}) {
+// Current returns the current Link, and a channel that is closed when the Link changes.
+func (d *Direction) Current() (Link, <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.link, d.changed

@@ -90,7 +90,7 @@ func (n *TCPNetwork) route(from, to *Machine) route {
 // isOpen reports whether a packet that is sent now arrives. The caller must hold the network's
 // mutex.
 func (r route) isOpen() bool {
-	link, _ := r.Watch()
+	link, _ := r.Current()
 	return !link.Blocked() && !r.from.off && !r.to.off
 }
 

@@ -17,7 +17,7 @@ const cronFields = 5
 // the same day of the week again.
 const searchYears = 50
 
-// starBit marks the fields of a cron.SpecSchedule that contain "*" without a step.
+// starBit is set in the fields of a cron.SpecSchedule that contain "*" without a step.
 const starBit = 1 << 63
 
 // cronTicks are the ticks of a cron expression.
