@@ -35,7 +35,7 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	nodes := startTCP(b, socketOptions{members: members, config: change})
 	steady := func() bool {
 		for _, n := range nodes {
-			for _, m := range n.view().Peers {
+			for _, m := range n.view().Core.Peers {
 				if m.Vote != node.VoteTree {
 					return false
 				}

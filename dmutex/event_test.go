@@ -370,7 +370,7 @@ func TestEventsReportTheResultOfAJob(t *testing.T) {
 				}
 				lease := newProxyLease(mustLock(t, cl.at("a").Mutex("nightly")))
 				time.Sleep(time.Minute)
-				_ = lease.FinishJob(t.Context(), wire.FinishRequest{State: test.sent}) // No record is needed.
+				_ = lease.local.FinishJob(t.Context(), wire.FinishRequest{State: test.sent}) // No record is needed.
 				_ = lease.End(test.ending)
 				for range 2 {
 					if e := <-ends; e.Job != test.want {

@@ -56,9 +56,9 @@ func callsOn(ctx context.Context, l *Lease) map[string]func() error {
 		"Token":     func() error { return errorOf(l.Token(ctx)) },
 		"Value":     func() error { return errorOf(l.Value(ctx)) },
 		"Update":    func() error { return l.Update(ctx, increment) },
-		"BeginJob":  func() error { return errorOf(newProxyLease(l).BeginJob(ctx, beginNow("daily"))) },
-		"FinishJob": func() error { return newProxyLease(l).FinishJob(ctx, wire.FinishRequest{}) },
-		"ForgetJob": func() error { return newProxyLease(l).ForgetJob(ctx) },
+		"BeginJob":  func() error { return errorOf(newProxyLease(l).local.BeginJob(ctx, beginNow("daily"))) },
+		"FinishJob": func() error { return newProxyLease(l).local.FinishJob(ctx, wire.FinishRequest{}) },
+		"ForgetJob": func() error { return newProxyLease(l).local.ForgetJob(ctx) },
 	}
 }
 

@@ -143,7 +143,7 @@ func TestVersionsMix(t *testing.T) {
 	ready := func() {
 		for name, n := range nodes {
 			testutil.Eventually(t, name+" to be ready", func() bool {
-				for _, m := range n.view().Peers {
+				for _, m := range n.view().Core.Peers {
 					if !m.Up || m.Vote != node.VoteTree {
 						return false
 					}

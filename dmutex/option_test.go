@@ -263,8 +263,8 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithLimit(1))), mustLock(t, a.Mutex("many", WithLimit(MaxLimit)))} {
 			wantError(t, errorOf(l.Value(ctx)), ErrInvalid, "Mutex.Peek", l.Name())
 			wantError(t, l.Update(ctx, keep), ErrInvalid, "Mutex.Peek")
-			wantError(t, errorOf(newProxyLease(l).BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
-			wantError(t, newProxyLease(l).FinishJob(ctx, wire.FinishRequest{}), ErrInvalid, "job")
+			wantError(t, errorOf(newProxyLease(l).local.BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
+			wantError(t, newProxyLease(l).local.FinishJob(ctx, wire.FinishRequest{}), ErrInvalid, "job")
 		}
 		wantError(t, errorOf(reader.Token(ctx)), ErrInvalid, "no fencing token")
 		mustUnlock(t, reader)

@@ -44,7 +44,7 @@ func withFakeMember(t *testing.T, test func(*fakeMember)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &fakeMember{t: t, View: &View{wall: time.Now(), clocks: wallclock.At(time.Now())}}
-		r.Status = node.Status{
+		r.Core = node.Status{
 			Name: "a", Majority: 2, Voter: true, Settled: true,
 			HasQuorum: true, HasDirectories: true, StoresValues: true, StoresNewValues: true, StoresNewJobs: true,
 			Membership: membership.Status{Version: 1, Role: membership.RoleVoter, Voters: []string{"a", "b", "c"}},
@@ -101,11 +101,13 @@ func (r *fakeMember) resolveWith(err *error) {
 	}
 }
 
-func (r *fakeMember) loseQuorum() { r.HasQuorum, r.Peers[1].Up, r.Peers[2].Up = false, false, false }
+func (r *fakeMember) loseQuorum() {
+	r.Core.HasQuorum, r.Core.Peers[1].Up, r.Core.Peers[2].Up = false, false, false
+}
 
 func refuse(reason mtls.Reason) func(*fakeMember) {
 	return func(r *fakeMember) {
-		r.Peers[1].Up, r.refusal = false, reason
+		r.Core.Peers[1].Up, r.refusal = false, reason
 		r.monitor.TLSRefused(mtls.Error{Reason: reason}, "b", new(net.TCPAddr), false)
 	}
 }
@@ -126,26 +128,26 @@ func certify(caLifetime time.Duration, option testca.Option) func(*fakeMember) {
 // provocations returns a state for the problems that the monitor detects.
 func provocations() map[string]func(*fakeMember) {
 	return map[string]func(*fakeMember){
-		problem.MemberDown:     func(r *fakeMember) { r.Peers[1].Up = false },
+		problem.MemberDown:     func(r *fakeMember) { r.Core.Peers[1].Up = false },
 		problem.NoQuorum:       (*fakeMember).loseQuorum,
-		problem.NoCluster:      func(r *fakeMember) { r.loseQuorum(); r.Membership.Version = 0 },
+		problem.NoCluster:      func(r *fakeMember) { r.loseQuorum(); r.Core.Membership.Version = 0 },
 		problem.Unreachable:    func(r *fakeMember) { r.unreachableFrom = []string{"b", "c"} },
 		problem.ConnectFailed:  refuse(mtls.ReasonByPeer),
-		problem.Slow:           func(r *fakeMember) { r.Peers[1].Slow = true },
-		problem.NoTokens:       func(r *fakeMember) { r.Peers[1].Up = false; r.monitor.CheckToken(time.Minute) },
+		problem.Slow:           func(r *fakeMember) { r.Core.Peers[1].Slow = true },
+		problem.NoTokens:       func(r *fakeMember) { r.Core.Peers[1].Up = false; r.monitor.CheckToken(time.Minute) },
 		problem.AddressMissing: func(r *fakeMember) { r.missing = "10.0.0.1:1" },
 		problem.Unresolved:     func(r *fakeMember) { r.resolveWith(new(errors.New("no name server"))) },
-		problem.ConfigMismatch: func(r *fakeMember) { r.Peers[1].Up, r.Peers[1].Mismatch = false, true },
-		problem.Duplicate:      func(r *fakeMember) { r.Duplicates = []string{"b"} },
+		problem.ConfigMismatch: func(r *fakeMember) { r.Core.Peers[1].Up, r.Core.Peers[1].Mismatch = false, true },
+		problem.Duplicate:      func(r *fakeMember) { r.Core.Duplicates = []string{"b"} },
 		problem.MixedDirectories: func(r *fakeMember) {
-			r.Membership.Conflicts = []membership.Conflict{{Name: "b", Kind: membership.HasDirectory}}
+			r.Core.Membership.Conflicts = []membership.Conflict{{Name: "b", Kind: membership.HasDirectory}}
 		},
 		problem.CertificateExpires: certify(365*day, testca.ValidFor(13*day)),
 		problem.CertificateExpired: certify(365*day, testca.ValidFor(time.Minute)),
 		problem.CAExpired:          certify(time.Minute, testca.ValidFor(365*day)),
 		problem.CertificateEarly:   certify(365*day, func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }),
-		problem.OtherCluster:       func(r *fakeMember) { r.Membership.Conflicts = []membership.Conflict{{Name: rand.Text()}} },
-		problem.MajorityLost:       func(r *fakeMember) { r.Membership.Replaced = []string{"b", "c"} },
+		problem.OtherCluster:       func(r *fakeMember) { r.Core.Membership.Conflicts = []membership.Conflict{{Name: rand.Text()}} },
+		problem.MajorityLost:       func(r *fakeMember) { r.Core.Membership.Replaced = []string{"b", "c"} },
 		problem.ClockWrong:         func(r *fakeMember) { r.wall = r.clocks.Latest.Add(time.Hour) },
 		problem.ClocksDisagree:     func(r *fakeMember) { r.clocks.Latest = r.clocks.Earliest.Add(time.Hour) },
 		problem.SecretMismatch:     refuse(mtls.ReasonOtherSecret),
@@ -157,24 +159,24 @@ func provocations() map[string]func(*fakeMember) {
 		problem.Rejected:           refuse(mtls.ReasonRejected),
 		problem.PeerPlaintext:      refuse(mtls.ReasonPlain),
 		problem.PeerTLS:            refuse(mtls.ReasonTLS),
-		problem.DiskFailing:        func(r *fakeMember) { r.Condition.DiskError = "full" },
-		problem.DirectoryUnsafe:    func(r *fakeMember) { r.Peers[1].Condition.DiskWarning = "in memory" },
-		problem.StartupOverdue:     func(r *fakeMember) { r.Condition.StartupOverdue = true },
-		problem.Behind:             func(r *fakeMember) { r.Peers[1].Behind = true },
-		problem.LocksFull:          func(r *fakeMember) { r.Condition.LocksFull = true },
-		problem.ClientsFull:        func(r *fakeMember) { r.Condition.ClientsFull = true },
-		problem.ConnectionsFull:    func(r *fakeMember) { r.Condition.RefusesConnections = true },
-		problem.MemberBusy:         func(r *fakeMember) { r.Peers[1].Busy = true },
-		problem.ValuesLow:          func(r *fakeMember) { r.Condition.ValuesLow = true },
-		problem.NoDirectories:      func(r *fakeMember) { r.HasDirectories = false },
-		problem.WritesFail:         func(r *fakeMember) { r.StoresValues = false },
+		problem.DiskFailing:        func(r *fakeMember) { r.Core.Condition.DiskError = "full" },
+		problem.DirectoryUnsafe:    func(r *fakeMember) { r.Core.Peers[1].Condition.DiskWarning = "in memory" },
+		problem.StartupOverdue:     func(r *fakeMember) { r.Core.Condition.StartupOverdue = true },
+		problem.Behind:             func(r *fakeMember) { r.Core.Peers[1].Behind = true },
+		problem.LocksFull:          func(r *fakeMember) { r.Core.Condition.LocksFull = true },
+		problem.ClientsFull:        func(r *fakeMember) { r.Core.Condition.ClientsFull = true },
+		problem.ConnectionsFull:    func(r *fakeMember) { r.Core.Condition.RefusesConnections = true },
+		problem.MemberBusy:         func(r *fakeMember) { r.Core.Peers[1].Busy = true },
+		problem.ValuesLow:          func(r *fakeMember) { r.Core.Condition.ValuesLow = true },
+		problem.NoDirectories:      func(r *fakeMember) { r.Core.HasDirectories = false },
+		problem.WritesFail:         func(r *fakeMember) { r.Core.StoresValues = false },
 		problem.Stopping:           func(r *fakeMember) { r.closing = true },
-		problem.CallsFull:          func(r *fakeMember) { r.Overloaded = true },
-		problem.CrowdedOut:         func(r *fakeMember) { r.CrowdedOut = true },
-		problem.Stuck:              func(r *fakeMember) { r.HasQuorum, r.Ahead = false, []string{"b"} },
-		problem.Starting:           func(r *fakeMember) { r.Starting = true },
-		problem.Connecting:         func(r *fakeMember) { r.AwaitingContact = []string{"b", "c"} },
-		problem.Learner:            func(r *fakeMember) { r.Membership.Role = membership.RoleLearner },
+		problem.CallsFull:          func(r *fakeMember) { r.Core.Overloaded = true },
+		problem.CrowdedOut:         func(r *fakeMember) { r.Core.CrowdedOut = true },
+		problem.Stuck:              func(r *fakeMember) { r.Core.HasQuorum, r.Core.Ahead = false, []string{"b"} },
+		problem.Starting:           func(r *fakeMember) { r.Core.Starting = true },
+		problem.Connecting:         func(r *fakeMember) { r.Core.AwaitingContact = []string{"b", "c"} },
+		problem.Learner:            func(r *fakeMember) { r.Core.Membership.Role = membership.RoleLearner },
 		problem.Unsettled:          func(r *fakeMember) { r.joining = true },
 		problem.InboundRefused: func(r *fakeMember) {
 			r.monitor.TLSRefused(mtls.Error{Reason: mtls.ReasonExpired}, rand.Text(), new(net.TCPAddr), true)
@@ -255,7 +257,7 @@ func TestBriefRefusalsAreNotLogged(t *testing.T) {
 	withFakeMember(t, func(r *fakeMember) {
 		for range 3 {
 			events := r.pass(5*time.Second, refuse(mtls.ReasonByPeer))
-			r.Peers[1].Up = true
+			r.Core.Peers[1].Up = true
 			if events = append(events, r.pass(time.Minute)...); len(events) > 0 {
 				t.Errorf("logged %+v", events)
 			}
@@ -336,8 +338,8 @@ func TestEveryErrorFitsIntoAMessage(t *testing.T) {
 
 func TestAnswerToAnInspectionIsBounded(t *testing.T) {
 	withFakeMember(t, func(r *fakeMember) {
-		r.Duplicates = strings.Split("abcdefghijkl", "")
-		r.Membership.Replaced = r.Duplicates
+		r.Core.Duplicates = strings.Split("abcdefghijkl", "")
+		r.Core.Membership.Replaced = r.Core.Duplicates
 		if got := r.monitor.Check(r.View); len(got) != node.MaxReportProblems || len(got[0].Members) != node.MaxProblemMembers {
 			t.Errorf("got %v, want as many problems and members as a report can have", got)
 		}

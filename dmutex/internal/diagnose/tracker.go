@@ -142,7 +142,7 @@ func (t *tracker) sweep() {
 type recentFindings struct{ entries sync.Map }
 
 type recentFinding struct {
-	problem.Finding
+	finding problem.Finding
 
 	at    time.Time
 	lasts time.Duration
@@ -157,7 +157,7 @@ func (r *recentFindings) all() map[string]problem.Finding {
 	all := make(map[string]problem.Finding)
 	for key, entry := range r.entries.Range {
 		if f := entry.(*recentFinding); time.Since(f.at) < f.lasts {
-			all[key.(string)] = f.Finding
+			all[key.(string)] = f.finding
 		} else {
 			r.entries.CompareAndDelete(key, entry)
 		}

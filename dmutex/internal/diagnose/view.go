@@ -15,8 +15,8 @@ import (
 // View is the state of a node at one instant. It stays valid after the step that has created it,
 // and does not change.
 type View struct {
-	node.Status
-
+	// Core is the status of the core.
+	Core node.Status
 	// InitAdvice is set if the node finds no cluster and is not founding one.
 	InitAdvice string
 	// Congested is set if load, and not a failure, explains late replies of the members.
@@ -37,13 +37,13 @@ type View struct {
 
 // View reads the core. Only the loop may call it.
 func (m *Monitor) View(core *node.Core, now node.Instant, closing, founding bool) *View {
-	v := &View{Status: core.Status(now), monitor: m, closing: closing, wall: m.subject.Wall()}
+	v := &View{Core: core.Status(now), monitor: m, closing: closing, wall: m.subject.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)
-	settles := m.joining && !v.Settled
-	m.joining = !v.Voter || v.LacksValues || settles
-	v.joining = v.Voter && m.joining
-	ms := &v.Membership
+	settles := m.joining && !v.Core.Settled
+	m.joining = !v.Core.Voter || v.Core.LacksValues || settles
+	v.joining = v.Core.Voter && m.joining
+	ms := &v.Core.Membership
 	for _, name := range ms.Unanswered {
 		ms.Pending = append(ms.Pending, v.unansweredStep(name))
 	}
@@ -58,8 +58,8 @@ func (m *Monitor) View(core *node.Core, now node.Instant, closing, founding bool
 
 // names returns the names of the members that satisfy a condition.
 func (v *View) names(matches func(*node.PeerStatus) bool) (names []string) {
-	for i := range v.Peers {
-		if p := &v.Peers[i]; matches(p) {
+	for i := range v.Core.Peers {
+		if p := &v.Core.Peers[i]; matches(p) {
 			names = append(names, p.Name)
 		}
 	}
@@ -84,7 +84,7 @@ func (v *View) unansweredStep(name string) string {
 	} else if slices.Contains(v.names(func(p *node.PeerStatus) bool { return p.Up || p.Dialing }), name) {
 		state = "is being contacted"
 	}
-	if v.Membership.Version == 0 {
+	if v.Core.Membership.Version == 0 {
 		return "the first start waits for " + name + ", which " + state
 	}
 	return name + " is to be added, but " + state
@@ -95,7 +95,7 @@ func (v *View) unansweredStep(name string) string {
 func (v *View) initAdvice() string {
 	// A member without a cluster answers that it is starting.
 	silent := v.names(func(p *node.PeerStatus) bool { return !p.Self && !p.Starting })
-	heardByClient := v.monitor.subject.Client && len(silent) < len(v.Peers)
+	heardByClient := v.monitor.subject.Client && len(silent) < len(v.Core.Peers)
 	switch {
 	case v.names(func(p *node.PeerStatus) bool { return p.Mismatch || v.monitor.isRefused(p.Name) }) != nil:
 		return "" // Such a member may well belong to a cluster.
@@ -103,7 +103,7 @@ func (v *View) initAdvice() string {
 		return `the cluster waits for "dmutex init" (Node.Init in Go): ` +
 			`run it on one member if this is the first start; ` +
 			`if the cluster has existed before, restore a backup or use "dmutex recover" instead`
-	case v.Membership.NeedsFounding || heardByClient:
+	case v.Core.Membership.NeedsFounding || heardByClient:
 		return "this node needs " + commas(silent) + " to find its cluster, " +
 			"but gets no answer" + v.monitor.onPort(silent...) + "; " +
 			`only if the cluster is new, it waits for "dmutex init" (Node.Init in Go) once all members run`
@@ -120,13 +120,13 @@ func (v *View) MemberState(p *node.PeerStatus) status.MemberState {
 		return status.StateLeft
 	case p.Mismatch:
 		return status.StateMismatch
-	case p.Starting && v.Membership.Version == 0:
+	case p.Starting && v.Core.Membership.Version == 0:
 		return status.StateJoining
 	case p.Starting:
 		return status.StateStarting
 	case p.Up:
 		return status.StateUp
-	case slices.Contains(v.Membership.Replaced, p.Name):
+	case slices.Contains(v.Core.Membership.Replaced, p.Name):
 		return status.StateJoining
 	case p.Heard && v.isReplacement(): // The member grants nothing to this node until it is a voter.
 		return status.StateUp
@@ -143,19 +143,21 @@ func (v *View) inState(state status.MemberState) []string {
 
 // isReplacement reports whether this node waits to replace a voter that had the same name.
 func (v *View) isReplacement() bool {
-	return v.Membership.Role == status.RoleLearner && slices.Contains(v.Membership.Replaced, v.Name)
+	return v.Core.Membership.Role == status.RoleLearner && slices.Contains(v.Core.Membership.Replaced, v.Core.Name)
 }
 
 // isStuck reports whether this node lacks a quorum because members have moved on to a configuration
 // that it has not written.
-func (v *View) isStuck() bool { return !v.HasQuorum && len(v.Ahead) > 0 && v.Membership.Version > 0 }
+func (v *View) isStuck() bool {
+	return !v.Core.HasQuorum && len(v.Core.Ahead) > 0 && v.Core.Membership.Version > 0
+}
 
 // lostMajority reports whether too few voters still have their state directories. Silence may be a
 // partition, during which a recovery is unsafe, so only a new directory counts as evidence.
 func (v *View) lostMajority() (problem.Finding, bool) {
-	lost := v.Membership.Replaced
-	remaining := len(v.Membership.Voters) - len(lost)
-	return problem.New(problem.MajorityLost, "", lost...), len(lost) > 0 && remaining < v.Majority
+	lost := v.Core.Membership.Replaced
+	remaining := len(v.Core.Membership.Voters) - len(lost)
+	return problem.New(problem.MajorityLost, "", lost...), len(lost) > 0 && remaining < v.Core.Majority
 }
 
 func commas(names []string) string { return strings.Join(names, ", ") }

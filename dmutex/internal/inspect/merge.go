@@ -94,7 +94,7 @@ func mergeWaiters(a, b []status.Waiter) []status.Waiter {
 
 // Watched describes a holder that a watch has reported.
 func Watched(w node.WaitReport) status.Holder {
-	h := new(Reports).holder(&request{WaitReport: w, holds: true})
+	h := new(Reports).holder(&request{report: w, holds: true})
 	h.Slot = w.Slot
 	return h
 }
@@ -141,7 +141,7 @@ func (all *Reports) partsOf(lock string) []*part {
 // then counts as holding.
 func splitHolders(parts []*part) {
 	whole := parts[0]
-	if whole.best != nil && !whole.best.Shared {
+	if whole.best != nil && !whole.best.report.Shared {
 		slots := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
 			return p.name.Slot() == 0 || p.best == nil
 		})
@@ -155,7 +155,7 @@ func splitHolders(parts []*part) {
 	}
 	for _, p := range parts {
 		for _, r := range p.requests {
-			readsWithBest := p.best != nil && p.best.Shared && r.isReading()
+			readsWithBest := p.best != nil && p.best.report.Shared && r.isReading()
 			if r == p.best || readsWithBest {
 				p.holders = append(p.holders, r)
 			} else {
@@ -167,7 +167,7 @@ func splitHolders(parts []*part) {
 
 // request is one node's request for a lock, as far as the reports describe it.
 type request struct {
-	node.WaitReport
+	report node.WaitReport
 
 	part   node.LockName    // the lock itself, a slot or the queue
 	queued bool             // whether some member has queued the request
@@ -184,10 +184,10 @@ func (all *Reports) requests(part node.LockName) []*request {
 	add := func(w node.WaitReport) *request {
 		r := byID[w.ID]
 		if r == nil {
-			r = &request{WaitReport: w, part: part}
+			r = &request{report: w, part: part}
 			byID[w.ID] = r
 		}
-		r.Since = max(r.Since, w.Since)
+		r.report.Since = max(r.report.Since, w.Since)
 		return r
 	}
 	for _, member := range all.Members {
@@ -217,28 +217,28 @@ func (all *Reports) requests(part node.LockName) []*request {
 	}
 	maps.DeleteFunc(byID, func(_ node.RequestID, r *request) bool { return r.own == nil && all.hasEnded(r) })
 	return slices.SortedFunc(maps.Values(byID), func(a, b *request) int {
-		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Node, b.Node), a.ID.Compare(b.ID))
+		return cmp.Or(cmp.Compare(a.report.Time, b.report.Time), cmp.Compare(a.report.Node, b.report.Node), a.report.ID.Compare(b.report.ID))
 	})
 }
 
 // hasEnded reports whether the report of the requesting node shows that the request has ended.
 func (all *Reports) hasEnded(r *request) bool {
-	if !all.Answered(r.Node) {
+	if !all.Answered(r.report.Node) {
 		return false
 	}
-	report := all.Of(r.Node)
-	if c := report.Incarnation.Compare(r.ID.Incarnation); c != 0 {
+	report := all.Of(r.report.Node)
+	if c := report.Incarnation.Compare(r.report.ID.Incarnation); c != 0 {
 		return c > 0
 	}
 	// A lock beyond the last page may just not have been listed.
-	if r.Shared {
+	if r.report.Shared {
 		return !report.More || r.part.Lock < userName(report.Last())
 	}
-	l := all.lockReport(r.Node, r.part.Encode())
+	l := all.lockReport(r.report.Node, r.part.Encode())
 	if l.State == 0 {
 		return !report.More || r.part.Encode() <= report.Last()
 	}
-	return r.ID.Counter < l.ID.Counter
+	return r.report.ID.Counter < l.ID.Counter
 }
 
 // unlisted returns the number of queued requests that did not fit into the report of the member
@@ -261,7 +261,7 @@ func (all *Reports) unlisted(part node.LockName, requests []*request) int {
 // member is known to keep waiting.
 func (r *request) isReading() bool {
 	waits := r.queued && !r.confirmed() && !r.holds
-	return r.Shared && r.outranks(nil) && !waits
+	return r.report.Shared && r.outranks(nil) && !waits
 }
 
 // confirmed reports whether the requesting node itself reported that it holds the lock.
@@ -286,26 +286,26 @@ func (r *request) outranks(other *request) bool {
 	case len(r.grants) != len(other.grants):
 		return len(r.grants) > len(other.grants)
 	}
-	return r.Since < other.Since
+	return r.report.Since < other.report.Since
 }
 
 // callers returns the Lock calls that share the request. If the requesting node did not answer, the
 // result has only the first call, because members know no others.
 func (r *request) callers() []status.Caller {
-	reports := []node.CallerReport{{Label: r.Label, Host: r.Host, PID: r.PID, Limit: r.Limit, Since: r.Since}}
+	reports := []node.CallerReport{{Label: r.report.Label, Host: r.report.Host, PID: r.report.PID, Limit: r.report.Limit, Since: r.report.Since}}
 	if r.own != nil && len(r.own.Callers) > 0 {
 		reports = r.own.Callers
 	}
 	var callers []status.Caller
 	for _, c := range reports {
 		callers = append(callers, status.Caller{
-			Host:      cmp.Or(c.Host, r.Node),
-			Node:      r.Node,
+			Host:      cmp.Or(c.Host, r.report.Node),
+			Node:      r.report.Node,
 			Label:     c.Label,
 			PID:       c.PID,
 			Since:     status.Duration(c.Since),
-			RequestID: ident.Request(r.Node, r.ID),
-			Shared:    r.Shared,
+			RequestID: ident.Request(r.report.Node, r.report.ID),
+			Shared:    r.report.Shared,
 			Limit:     c.Limit,
 		})
 	}
@@ -350,7 +350,7 @@ func (all *Reports) holder(r *request) status.Holder {
 		Granted: r.grants,
 	}
 	h.Slot = r.part.Slot()
-	id := ident.Lease{Node: r.Node, Request: r.ID}
+	id := ident.Lease{Node: r.report.Node, Request: r.report.ID}
 	if own := r.own; own != nil {
 		h.Holds = true
 		h.Confirmed = true
@@ -360,7 +360,7 @@ func (all *Reports) holder(r *request) status.Holder {
 		h.Remaining = status.Duration(own.Remaining)
 		id.Call = own.Lease
 		// During a membership change, the two nodes may number the members differently.
-		if !all.Of(r.Node).Changing && !all.Of(all.Self).Changing && !all.changing() {
+		if !all.Of(r.report.Node).Changing && !all.Of(all.Self).Changing && !all.changing() {
 			h.Granted = all.membersIn(own.Granting)
 		}
 	}

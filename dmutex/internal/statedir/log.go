@@ -57,7 +57,7 @@ func loadLog(disk Disk, f *stateFile, copied bool) (*logContent, error) {
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the log of values: %w", advice.Add(err))
 	case copied:
-		err = content.check(content.id)
+		err = content.check(content.header.id)
 	default:
 		err = content.check(f.LogID)
 	}

@@ -134,7 +134,7 @@ func readRecord(in *bufio.Reader, salt uint32) (r *value.Record, size int, err e
 
 // logContent is what a log file contains.
 type logContent struct {
-	logHeader
+	header  logHeader
 	records []*value.Record // The last record of each key that was not removed, in any order.
 	intact  int64           // The length of the header and the good records.
 	size    int64           // The length of the file.
@@ -152,7 +152,7 @@ func readLog(file io.Reader) (*logContent, error) {
 		return nil, errLogDamaged
 	}
 	size, err := in.Discard(headerSize)
-	c := &logContent{logHeader: header, intact: int64(size)}
+	c := &logContent{header: header, intact: int64(size)}
 	latest := make(map[value.Key]*value.Record)
 	for err == nil {
 		var r *value.Record
@@ -177,9 +177,9 @@ func readLog(file io.Reader) (*logContent, error) {
 // check returns an error unless the content is all that the log with the given ID has synced.
 func (c *logContent) check(id uint64) error {
 	switch {
-	case c.id != id:
+	case c.header.id != id:
 		return errLogForeign
-	case c.intact < c.length:
+	case c.intact < c.header.length:
 		return fmt.Errorf("%w after byte %d", errLogDamaged, c.intact)
 	}
 	return nil

@@ -90,11 +90,11 @@ func (s *Store) load() error {
 	if err != nil {
 		return err
 	}
-	s.Log.header = content.logHeader
-	s.logID = content.id
-	s.Values = value.Batch{Records: content.records, CaughtUp: content.caughtUp}
+	s.Log.header = content.header
+	s.logID = content.header.id
+	s.Values = value.Batch{Records: content.records, CaughtUp: content.header.caughtUp}
 	s.Dropped = content.size - content.intact
-	if content.size == content.length && !f.isCopy(birth) {
+	if content.size == content.header.length && !f.isCopy(birth) {
 		s.Log.trust(content.records)
 	}
 	s.Origin = Original

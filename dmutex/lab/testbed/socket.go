@@ -203,7 +203,7 @@ func (c *socket) transmit() {
 		c.retransmitAfter(FirstRetransmission)
 	default:
 		for _, data := range c.unsent {
-			c.route.Delivered(len(data))
+			c.route.direction.Delivered(len(data))
 			c.peer.receive(segment{data, c.route.arrival(data)})
 		}
 		c.unsent = nil

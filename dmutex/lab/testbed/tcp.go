@@ -78,25 +78,25 @@ func (n *TCPNetwork) Break(a, b string) {
 
 // route is the direction from one machine to another, or to itself.
 type route struct {
-	*Direction
+	direction *Direction
 
 	from, to *Machine
 }
 
 func (n *TCPNetwork) route(from, to *Machine) route {
-	return route{Direction: n.Direction(from.name, to.name), from: from, to: to}
+	return route{direction: n.Direction(from.name, to.name), from: from, to: to}
 }
 
 // isOpen reports whether a packet that is sent now arrives. The caller must hold the network's
 // mutex.
 func (r route) isOpen() bool {
-	link, _ := r.Current()
+	link, _ := r.direction.Current()
 	return !link.Blocked() && !r.from.off && !r.to.off
 }
 
 // arrival returns the time at which data that is sent now arrives. It may flip a bit of the data.
 func (r route) arrival(data []byte) time.Time {
-	due, _ := r.Chunk(data, time.Now())
+	due, _ := r.direction.Chunk(data, time.Now())
 	return due
 }
 
