@@ -217,7 +217,8 @@ func (all *Reports) requests(part node.LockName) []*request {
 	}
 	maps.DeleteFunc(byID, func(_ node.RequestID, r *request) bool { return r.own == nil && all.hasEnded(r) })
 	return slices.SortedFunc(maps.Values(byID), func(a, b *request) int {
-		return cmp.Or(cmp.Compare(a.report.Time, b.report.Time), cmp.Compare(a.report.Node, b.report.Node), a.report.ID.Compare(b.report.ID))
+		x, y := &a.report, &b.report
+		return cmp.Or(cmp.Compare(x.Time, y.Time), cmp.Compare(x.Node, y.Node), x.ID.Compare(y.ID))
 	})
 }
 
@@ -292,7 +293,8 @@ func (r *request) outranks(other *request) bool {
 // callers returns the Lock calls that share the request. If the requesting node did not answer, the
 // result has only the first call, because members know no others.
 func (r *request) callers() []status.Caller {
-	reports := []node.CallerReport{{Label: r.report.Label, Host: r.report.Host, PID: r.report.PID, Limit: r.report.Limit, Since: r.report.Since}}
+	w := &r.report
+	reports := []node.CallerReport{{Label: w.Label, Host: w.Host, PID: w.PID, Limit: w.Limit, Since: w.Since}}
 	if r.own != nil && len(r.own.Callers) > 0 {
 		reports = r.own.Callers
 	}
