@@ -76,7 +76,7 @@ func (t *TCP) recheck(l *link, since time.Time) {
 // recheckName closes and reports the connection of a client whose name has become a member's.
 func (t *TCP) recheckName(l *link) {
 	if err := t.checkName(l.peer, l.client); err != nil {
-		t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
+		t.cfg.Refusals.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
 		t.revoke(l)
 	}
 }

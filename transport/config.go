@@ -35,8 +35,8 @@ type TCPConfig struct {
 	// TLS authenticates both ends of every connection. It must have this node's identity, and the
 	// Port must use the same credentials. If it is nil, connections are plaintext.
 	TLS *mtls.Credentials
-	// Watch is notified of connections that are refused because of TLS. It may be nil.
-	Watch *mtls.Watcher
+	// Refusals is notified of connections that are refused because of TLS. It may be nil.
+	Refusals *mtls.RefusalCounter
 	// Limits overrides the default limits.
 	Limits Limits
 }

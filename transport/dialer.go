@@ -273,7 +273,7 @@ func (d *dialer) dial() (*link, error) {
 	if err != nil {
 		_ = conn.Close()
 		if !d.stopped() {
-			t.cfg.Watch.Refused(err, d.name, conn.RemoteAddr(), false)
+			t.cfg.Refusals.Refused(err, d.name, conn.RemoteAddr(), false)
 		}
 		return nil, err
 	}

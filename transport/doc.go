@@ -27,7 +27,7 @@
 // A client without work backs off for longer, and dials at once when it gets work ([TCP.SetIdle]).
 //
 // A [Port] limits members and clients separately, both during and after the handshake
-// (admission.go). If it has no room for a peer, it replies that it is busy. A Port can wait for an
+// (port_admission.go). If it has no room for a peer, it replies that it is busy. A Port can wait for an
 // address that the machine does not have yet, and the transport dials nobody until then.
 //
 // # Wire format
@@ -35,7 +35,7 @@
 // A connection starts with a four-byte preamble, after which both ends send frames. A frame has a
 // length, a checksum and a payload of 1 to [MaxFrame] bytes (frame.go). The first frame in each
 // direction is a hello (handshake.go). Every later frame is a message (codec.go, fields.go,
-// membership.go and value.go) or a common header (commonheader.go).
+// fields_membership.go and fields_value.go) or a common header (commonheader.go).
 //
 // A message does not repeat what is constant on its connection. Its sender and its receiver are the
 // names in the hellos. The incarnations, the fingerprint, the cluster ID, the directory ID, the

@@ -88,27 +88,27 @@ func testLimits() Limits {
 
 // tcpFabric creates TCP transports. A node gets a new port each time it starts.
 type tcpFabric struct {
-	mu      sync.Mutex
-	addrs   map[string]string
-	live    map[string]*TCP
-	ports   map[string]*Port
-	lim     Limits
-	seed    uint64
-	tls     bool
-	ca      *testca.CA                   // created on the first start with tls
-	creds   map[string]*mtls.Credentials // by node name
-	watch   map[string]*mtls.Watcher
-	virtual bool // connections are in-memory pipes
-	hosts   *Resolver
-	closed  sync.Map // addresses of stopped nodes
-	dial    func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
+	mu       sync.Mutex
+	addrs    map[string]string
+	live     map[string]*TCP
+	ports    map[string]*Port
+	lim      Limits
+	seed     uint64
+	tls      bool
+	ca       *testca.CA                   // created on the first start with tls
+	creds    map[string]*mtls.Credentials // by node name
+	refusals map[string]*mtls.RefusalCounter
+	virtual  bool // connections are in-memory pipes
+	hosts    *Resolver
+	closed   sync.Map // addresses of stopped nodes
+	dial     func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 }
 
 // prepare issues credentials for a node that has none yet.
 func (f *tcpFabric) prepare(t *testing.T, name string, as role) {
 	t.Helper()
-	if f.watch[name] == nil {
-		f.watch[name] = mtls.NewWatcher(nil)
+	if f.refusals[name] == nil {
+		f.refusals[name] = mtls.NewRefusalCounter(nil)
 	}
 	if !f.tls || f.creds[name] != nil {
 		return
@@ -136,9 +136,9 @@ func (f *tcpFabric) start(t *testing.T, name string, as role, h Handler) Transpo
 	cfg := TCPConfig{Name: name, Cluster: "test", Peers: f.addrs, Resolver: f.hosts, Seed: f.seed, Limits: f.lim}
 	f.seed++
 	f.prepare(t, name, as)
-	cfg.TLS, cfg.Watch = f.creds[name], f.watch[name]
+	cfg.TLS, cfg.Refusals = f.creds[name], f.refusals[name]
 	if as == roleMember {
-		p := f.listen(t, PortConfig{Handshake: f.lim.Handshake, TLS: cfg.TLS, Watch: cfg.Watch})
+		p := f.listen(t, PortConfig{Handshake: f.lim.Handshake, TLS: cfg.TLS, Refusals: cfg.Refusals})
 		cfg.Port = p
 		f.mu.Lock()
 		f.ports[name] = p
@@ -219,7 +219,7 @@ func (f *tcpFabric) stop(t *testing.T, name string) {
 func newTCPFabric() *tcpFabric {
 	return &tcpFabric{
 		addrs: map[string]string{}, live: map[string]*TCP{}, ports: map[string]*Port{}, lim: testLimits(),
-		creds: map[string]*mtls.Credentials{}, watch: map[string]*mtls.Watcher{},
+		creds: map[string]*mtls.Credentials{}, refusals: map[string]*mtls.RefusalCounter{},
 	}
 }
 

@@ -34,7 +34,7 @@ const (
 	readStep = 4 << 10
 )
 
-// errDamaged marks a frame that was corrupted by the network or by faulty memory.
+// errDamaged indicates a frame that was corrupted by the network or by faulty memory.
 var errDamaged = fmt.Errorf("%w: corrupted in transit", ErrInvalidFrame)
 
 // openFrame reserves space for a header. The caller appends the payload and calls closeFrame.

@@ -65,7 +65,7 @@ func TestHelloMustMatchCertificate(t *testing.T) {
 		"member as client":           {ca.Member("test", "a"), helloOf(roleClient, "a"), mtls.ReasonWrongRole},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := f.watch["b"].Stats()
+			before := f.refusals["b"].Stats()
 			conn := dialTLS(t, f, c.pair, opening(t, c.says))
 			var one [1]byte
 			_, err := io.ReadFull(conn, one[:])
@@ -75,7 +75,7 @@ func TestHelloMustMatchCertificate(t *testing.T) {
 			if c.want != "" {
 				before[c.want]++
 			}
-			eventually(t, fmt.Sprintf("b to count %q", c.want), func() bool { return maps.Equal(f.watch["b"].Stats(), before) })
+			eventually(t, fmt.Sprintf("b to count %q", c.want), func() bool { return maps.Equal(f.refusals["b"].Stats(), before) })
 		})
 	}
 	if got := hb.copy().messages; len(got) != 0 {
@@ -90,10 +90,10 @@ func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 	f.tls = false
 	a := f.start(t, "a", roleMember, ha)
 	a.Send(request("a", "b", 1))
-	eventually(t, "b to refuse plain", func() bool { return f.watch["b"].Stats()[mtls.ReasonPlain] > 0 })
+	eventually(t, "b to refuse plain", func() bool { return f.refusals["b"].Stats()[mtls.ReasonPlain] > 0 })
 	eventually(t, "b's port to count the refusal", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
 	f.live["b"].Send(request("b", "a", 1))
-	eventually(t, "a to refuse TLS", func() bool { return f.watch["a"].Stats()[mtls.ReasonTLS] > 0 })
+	eventually(t, "a to refuse TLS", func() bool { return f.refusals["a"].Stats()[mtls.ReasonTLS] > 0 })
 	eventually(t, "both to know the cause", func() bool {
 		return f.live["b"].Refusal("a") == mtls.ReasonPlain && a.(*TCP).Refusal("b") == mtls.ReasonTLS
 	})
@@ -142,7 +142,7 @@ func testRemovedCAClosesConnections(t *testing.T) {
 	f.live["c"].Send(request("c", "b", 3))
 	a.Send(request("a", "b", 2))
 	hb.wait(t, "a's message", func(r *recorder) bool { return r.messages[len(r.messages)-1].From == "a" })
-	eventually(t, "b to refuse c", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 1 })
+	eventually(t, "b to refuse c", func() bool { return f.refusals["b"].Stats()[mtls.ReasonUnknownCA] > 1 })
 	if a, b := a.Stats().Revoked, b.Stats().Revoked; a != 1 || b != 1 {
 		t.Errorf("a has closed %d connections and b %d, want one each", a, b)
 	}
@@ -223,8 +223,8 @@ func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	hx := newRecorder()
 	f.start(t, "x", roleClient, hx).Send(request("x", "b", 1))
 	hx.wait(t, "the hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
-	eventually(t, "x to report that b rejects its certificate", func() bool { return f.watch["x"].Stats()[mtls.ReasonRejected] > 0 })
-	eventually(t, "b to count its refusal", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
+	eventually(t, "x to report that b rejects its certificate", func() bool { return f.refusals["x"].Stats()[mtls.ReasonRejected] > 0 })
+	eventually(t, "b to count its refusal", func() bool { return f.refusals["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
 }
 
 // SECURITY.md promises a check once a minute, and the end of the connection 5 s later.
@@ -250,9 +250,9 @@ func TestExpiredCertificateClosesConnection(t *testing.T) {
 				if s := b.Stats(); s.Revoked != 1 || s.Inbound != 0 {
 					t.Errorf("65 s after the expiry, %d connections are closed and %d open, want 1 and 0", s.Revoked, s.Inbound)
 				}
-				refused := f.watch["b"].Stats()[mtls.ReasonExpired]
+				refused := f.refusals["b"].Stats()[mtls.ReasonExpired]
 				x.Send(request("x", "b", 2))
-				eventually(t, "b to refuse the next connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonExpired] > refused })
+				eventually(t, "b to refuse the next connection", func() bool { return f.refusals["b"].Stats()[mtls.ReasonExpired] > refused })
 			})
 		})
 	}

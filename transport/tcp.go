@@ -400,7 +400,7 @@ func (t *TCP) inboundFailed(err error, name string, addr net.Addr) {
 	if async.IsClosed(t.closing) {
 		return
 	}
-	t.cfg.Watch.Refused(err, name, addr, true)
+	t.cfg.Refusals.Refused(err, name, addr, true)
 	mismatch, isMismatch := errors.AsType[MismatchError](err)
 	if !isMismatch {
 		t.count.add(&t.count.HandshakesFailed, 1)

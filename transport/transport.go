@@ -15,13 +15,13 @@ var (
 	ErrStarted = errors.New("transport: already started")
 	// ErrPortTaken is returned by Listen when the address is in use.
 	ErrPortTaken = errors.New("transport: address in use")
-	// ErrInvalidFrame marks a received frame that does not contain a valid message.
+	// ErrInvalidFrame indicates a received frame that does not contain a valid message.
 	ErrInvalidFrame = errors.New("transport: invalid frame")
-	// ErrUnknownType marks a well-formed message whose type only a later version knows.
+	// ErrUnknownType indicates a well-formed message whose type only a later version knows.
 	ErrUnknownType = errors.New("transport: message of an unknown type")
-	// ErrInvalidMessage marks a message that cannot be encoded.
+	// ErrInvalidMessage indicates a message that cannot be encoded.
 	ErrInvalidMessage = errors.New("transport: invalid message")
-	// ErrHandshake marks a connection that did not start with a valid preamble and hello.
+	// ErrHandshake indicates a connection that did not start with a valid preamble and hello.
 	ErrHandshake = errors.New("transport: handshake failed")
 )
 

@@ -48,20 +48,20 @@ func (st *site) agreed(s *service, all votes) verdicts {
 // reconcileLoop updates a DNS record whenever the sites' check results call for a change. It
 // returns when counts is closed.
 func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan votes) {
-	var settled verdicts // The last verdicts that required no change.
-	var until time.Time  // The time at which the record must be read again.
+	var reconciled verdicts // The last verdicts that required no change.
+	var until time.Time     // The time at which the record must be read again.
 	var backoff time.Duration
 	for all := range counts {
 		agreed := st.agreed(s, all)
-		upToDate := maps.Equal(agreed, settled) && time.Now().Before(until)
+		upToDate := maps.Equal(agreed, reconciled) && time.Now().Before(until)
 		if len(agreed) == 0 || upToDate {
-			settled = agreed
+			reconciled = agreed
 			continue
 		}
 		done, err := st.reconcile(ctx, s, agreed)
-		settled = nil
+		reconciled = nil
 		if done {
-			settled = agreed
+			reconciled = agreed
 			until = time.Now().Add(rereadInterval)
 		}
 		if err == nil || ctx.Err() != nil {

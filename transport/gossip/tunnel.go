@@ -27,7 +27,7 @@ const (
 // causing an address conflict in memberlist.
 const placeholderAddress = "192.0.2.1:1"
 
-// escapedName marks a name that joinAddress has escaped. A node name cannot contain this byte.
+// escapedName indicates a name that joinAddress has escaped. A node name cannot contain this byte.
 const escapedName = "\x00"
 
 var errNameRequired = errors.New("gossip: cannot send to a bare address: the member's name is required")

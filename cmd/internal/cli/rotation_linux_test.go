@@ -171,7 +171,7 @@ func isResult(text string) bool {
 
 // rotate replaces all files. The callers' files are missing, empty and incomplete for a while.
 func (r *rotation) rotate(agentFirst bool) {
-	const twoPolls = 2*watchInterval + 100*time.Millisecond
+	const twoPolls = 2*queryInterval + 100*time.Millisecond
 	ofAgent, ofCallers := r.issue()
 	reload := func() {
 		r.write(ofAgent)

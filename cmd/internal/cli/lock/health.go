@@ -24,7 +24,7 @@ const minHealthInterval = 100 * time.Millisecond
 type healthOptions struct {
 	line    string
 	url     string
-	monitor healthMonitor // For a line, watch sets its Check.
+	monitor healthMonitor // For a line, whileRunning sets its Check.
 }
 
 func (o *healthOptions) define(flags *pflag.FlagSet) {
@@ -80,9 +80,9 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	return nil
 }
 
-// watch implements [runner.Config.Watch]. It reports the role to systemd, and stops a command that
+// whileRunning implements [runner.Config.WhileRunning]. It reports the role to systemd, and stops a command that
 // is unhealthy. env is the environment of the command.
-func (r *invocation) watch(ctx context.Context, leases *leaseSet, env []string) {
+func (r *invocation) whileRunning(ctx context.Context, leases *leaseSet, env []string) {
 	r.service.SetRole(systemd.Leader)
 	defer r.service.SetRole(systemd.Stopping)
 	if opts := &r.opts.health; opts.enabled() {

@@ -25,7 +25,7 @@ type invocation struct {
 
 	opts     *options
 	files    stdio
-	watched  bool                 // A person reads standard error.
+	attended bool                 // A person reads standard error.
 	program  string               // The path of the command, or empty if there is no command.
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
@@ -51,7 +51,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	if err != nil {
 		return &exit.Error{Status: exit.CannotRun, Err: err}
 	}
-	r := &invocation{opts: opts, files: files, watched: isWatched(files), asked: began, ttl: opts.ttl}
+	r := &invocation{opts: opts, files: files, attended: isAttended(files), asked: began, ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.lastContact = r.asked
 	}

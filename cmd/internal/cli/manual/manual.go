@@ -115,7 +115,7 @@ func sentence(usage string) string {
 	return strings.ToUpper(usage[:1]) + usage[1:] + "."
 }
 
-// withCode marks the flags, variables and addresses in a text as code.
+// withCode formats the flags, variables and addresses in a text as code.
 func withCode(text string) string {
 	return regexp.MustCompile(`--[a-z-]+|DMUTEX_\w+|\$\w+|https://[A-Z:]*|\[NAME=\S*\],\.{3}`).ReplaceAllString(text,
 		"`$0`")

@@ -29,7 +29,7 @@ type Agent struct {
 	CA        []byte      // The content of CAFile.
 	TLS       *tls.Config // The configuration that trusts CAFile, or nil without that file.
 
-	shared *client.Client // All requests use this client, because it remembers IP addresses and tokens.
+	client *client.Client // All requests use this client, because it remembers IP addresses and tokens.
 }
 
 // Define adds the flags.
@@ -69,7 +69,7 @@ func (a *Agent) Complete() error {
 // loadCredentials reads the API token and the CA. If the file lists several tokens, as an agent's
 // file may, the first one applies.
 func (a *Agent) loadCredentials() error {
-	if a.shared != nil { // The client follows the files from now on.
+	if a.client != nil { // The client follows the files from now on.
 		return nil
 	}
 	a.TokenFile = cmp.Or(a.TokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag)))
@@ -103,13 +103,13 @@ func (a *Agent) LoadCA() (err error) {
 
 // Client returns the client of the agents.
 func (a *Agent) Client() *client.Client {
-	if a.shared == nil {
+	if a.client == nil {
 		host := agent.OrLocal(a.Host)
 		dial := host.Dial
 		if a.Addr == "" && host.HasSockets() {
 			dial = nil // With Dial, the default would be the port.
 		}
-		a.shared = client.New(client.Config{
+		a.client = client.New(client.Config{
 			Addr:      a.Addr,
 			TLS:       a.TLS,
 			CAFile:    a.CAFile,
@@ -121,5 +121,5 @@ func (a *Agent) Client() *client.Client {
 			BootID:    host.BootID(),
 		})
 	}
-	return a.shared
+	return a.client
 }

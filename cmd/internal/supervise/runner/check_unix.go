@@ -22,7 +22,7 @@ const checkPassed = "ok"
 
 // Check runs a line with [Shell], and returns nil if the shell exits with 0. Otherwise the error
 // has the exit status and a line of the output. ctx must have a deadline. Call Check only from
-// [Config.Watch], because [Run] reaps its helper process.
+// [Config.WhileRunning], because [Run] reaps its helper process.
 //
 // The helper process kills all descendants of the shell when the shell exits, when ctx ends, and
 // when this process dies. Check returns when they are dead, or a second after the end of ctx.

@@ -93,8 +93,8 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {
 	case wanted && s.terminal.lend(s.guard.group.ID):
-		const settle = time.Second
-		s.lentUntil = leaseclock.Now() + settle
+		const lateStops = time.Second
+		s.lentUntil = leaseclock.Now() + lateStops
 		s.guard.signal(unix.SIGCONT)
 	case wanted && s.terminal != nil && !hasJobControl():
 		s.hangUp()

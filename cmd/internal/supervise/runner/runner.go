@@ -61,7 +61,7 @@ type Config struct {
 	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
 	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when
-	// that lock is lost or the agent stops. The guard watches the connections while the supervisor
+	// that lock is lost or the agent stops. The guard monitors the connections while the supervisor
 	// is suspended together with the command. Monitor may be nil.
 	Monitor func() ([]net.Conn, error)
 	// Grace is the time between SIGTERM and SIGKILL if the lease is about to be lost. It is also the
@@ -84,13 +84,13 @@ type Config struct {
 	// own goroutine. If a protection is missing from the start, the command starts after Warn has
 	// returned.
 	Warn func(error)
-	// Watch is called on its own goroutine when the command starts. Its context ends when the command
-	// exits or its termination begins, and Run waits for Watch to return. The context also ends when
-	// SIGTERM, SIGINT or SIGQUIT is forwarded. If the command outlives that signal by StopTimeout,
-	// Watch is called again. Watch may be nil.
-	Watch func(context.Context)
-	// NeverSuspend keeps this process, and thus Watch, running while the command is suspended, as by
-	// Ctrl-Z. Warn reports such a suspension.
+	// WhileRunning, if not nil, is called on its own goroutine when the command starts. Its context
+	// ends when the command exits or its termination begins, and Run waits for it to return. The
+	// context also ends when SIGTERM, SIGINT or SIGQUIT is forwarded. If the command outlives that
+	// signal by StopTimeout, WhileRunning is called again.
+	WhileRunning func(context.Context)
+	// NeverSuspend keeps this process and its call of WhileRunning active while the command is
+	// suspended, as by Ctrl-Z. Warn reports such a suspension.
 	NeverSuspend bool
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal

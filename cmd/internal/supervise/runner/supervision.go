@@ -10,26 +10,26 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// supervision is the part of Run that all platforms share. It passes the state of the lease to the
+// supervision is the part of Run that is common to all platforms. It passes the state of the lease to the
 // supervisor's state machine, and derives the result.
 type supervision struct {
-	cfg      *Config
-	machine  machine.Supervisor
-	pending  []machine.Event // The events for the next step.
-	next     time.Duration   // When the next step is due.
-	lost     <-chan struct{} // It is Lease.Lost until a step has seen the loss, and then nil.
-	stopping <-chan struct{} // It is Lease.Stopping until a step has seen it closed, and then nil.
-	watcher  watcher
-	result   Result
+	cfg          *Config
+	machine      machine.Supervisor
+	pending      []machine.Event // The events for the next step.
+	next         time.Duration   // When the next step is due.
+	lost         <-chan struct{} // It is Lease.Lost until a step has seen the loss, and then nil.
+	stopping     <-chan struct{} // It is Lease.Stopping until a step has seen it closed, and then nil.
+	whileRunning backgroundCall
+	result       Result
 }
 
 func newSupervision(cfg *Config, terms machine.Terms) supervision {
 	return supervision{
-		cfg:      cfg,
-		machine:  machine.NewSupervisor(terms),
-		watcher:  watcher{cfg: cfg},
-		lost:     cfg.Lease.Lost(),
-		stopping: cfg.Lease.Stopping(),
+		cfg:          cfg,
+		machine:      machine.NewSupervisor(terms),
+		whileRunning: backgroundCall{cfg: cfg},
+		lost:         cfg.Lease.Lost(),
+		stopping:     cfg.Lease.Stopping(),
 	}
 }
 
@@ -47,7 +47,7 @@ func (s *supervision) postSignal(kind machine.EventKind, sig syscall.Signal) {
 	if !s.machine.Ignores(e) {
 		s.result.noteSignal(sig)
 	}
-	s.watcher.noteSignal(sig)
+	s.whileRunning.noteSignal(sig)
 	s.post(e)
 }
 
@@ -65,7 +65,7 @@ func (s *supervision) decide() []machine.Action {
 	actions, s.next = s.machine.Step(leaseclock.Now(), s.cfg.Lease.Deadline(), s.pending...)
 	s.pending = nil
 	status := s.machine.Status()
-	s.watcher.update(status.State == machine.Running)
+	s.whileRunning.update(status.State == machine.Running)
 	if status.Cause > machine.Leftovers && s.result.TerminatedAt == 0 {
 		s.result.TerminatedAt = leaseclock.Now()
 	}
@@ -77,7 +77,7 @@ func (s *supervision) wait() time.Duration { return min(s.next-leaseclock.Now(),
 
 // conclude returns the result of a supervision that has finished.
 func (s *supervision) conclude() Result {
-	s.watcher.close()
+	s.whileRunning.close()
 	s.result.stopSignals(s.cfg.Signals)
 	status := s.machine.Status()
 	s.result.Status = int(status.Code)

@@ -30,8 +30,9 @@ const (
 	handoffPoll = 100 * time.Millisecond
 )
 
-// handoff is one planned handoff by "dmutex unlock".
-type handoff struct {
+// stepDown is the request of "dmutex unlock" that the holders give up a lock. It then waits for the
+// handoff to the next holder.
+type stepDown struct {
 	*unlockOptions
 
 	client  *client.Client
@@ -41,48 +42,48 @@ type handoff struct {
 }
 
 // run asks the holders to step down, and waits for the result.
-func (h *handoff) run(ctx context.Context) error {
-	deadline := time.Now().Add(h.wait)
-	if h.to != "" {
-		h.findSuccessor(ctx)
+func (d *stepDown) run(ctx context.Context) error {
+	deadline := time.Now().Add(d.wait)
+	if d.to != "" {
+		d.findSuccessor(ctx)
 	}
-	switch first := &h.holders[0]; {
-	case first.Host != h.to || len(h.holders) > 1:
+	switch first := &d.holders[0]; {
+	case first.Host != d.to || len(d.holders) > 1:
 	case first.SteppingDown:
 		return exit.Busyf("%s holds %s, but is stepping down: "+
-			"repeat this command when its candidate waits again", h.to, h.name)
+			"repeat this command when its candidate waits again", d.to, d.name)
 	default:
-		return printLine(h.out, "%s already holds %s", h.to, h.name)
+		return printLine(d.out, "%s already holds %s", d.to, d.name)
 	}
-	for i := range h.holders {
-		if err := h.ask(ctx, &h.holders[i]); err != nil {
+	for i := range d.holders {
+		if err := d.request(ctx, &d.holders[i]); err != nil {
 			return err
 		}
 	}
-	if h.wait == 0 {
+	if d.wait == 0 {
 		return nil
 	}
-	return h.await(ctx, deadline)
+	return d.await(ctx, deadline)
 }
 
 // findSuccessor gives a candidate that has just been started the time to join the queue. It then
 // replaces --to by the name that the candidate uses, which may be with or without a domain.
-func (h *handoff) findSuccessor(ctx context.Context) {
-	deadline := time.Now().Add(min(h.wait, candidateWait))
+func (d *stepDown) findSuccessor(ctx context.Context) {
+	deadline := time.Now().Add(min(d.wait, candidateWait))
 	for {
-		callers := []status.Caller{h.holders[0].Caller}
-		for _, w := range h.waiters {
+		callers := []status.Caller{d.holders[0].Caller}
+		for _, w := range d.waiters {
 			callers = append(callers, w.Caller)
 		}
-		if host := matchHost(callers, h.to); host != "" {
-			h.to = host
+		if host := matchHost(callers, d.to); host != "" {
+			d.to = host
 			return
 		}
 		if !awaitPoll(ctx, deadline) {
 			return
 		}
-		lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
-		h.waiters = lock.Waiters
+		lock, _ := d.client.InspectLock(ctx, d.name) // If the agent is unavailable, the next call reports that.
+		d.waiters = lock.Waiters
 	}
 }
 
@@ -107,13 +108,13 @@ func matchHost(callers []status.Caller, name string) string {
 	return similar[0]
 }
 
-// ask asks one holder to step down. It is not an error if the lease has ended, because a holder may
+// request asks one holder to step down. It is not an error if the lease has ended, because a holder may
 // step down before its confirmation arrives.
-func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
-	err := h.client.RequestStepDown(ctx, h.name, holder.LeaseID, h.who, h.to)
+func (d *stepDown) request(ctx context.Context, holder *status.Holder) error {
+	err := d.client.RequestStepDown(ctx, d.name, holder.LeaseID, d.who, d.to)
 	switch code := status.CodeOf(err); {
 	case err == nil:
-		return printLine(h.out, "asked %s to step down", holder.Host)
+		return printLine(d.out, "asked %s to step down", holder.Host)
 	case code == status.CodeNoSuccessor:
 		return fmt.Errorf("%w. %s still holds the lock", err, holder.Host)
 	case code != status.CodeNotHeld:
@@ -122,17 +123,17 @@ func (h *handoff) ask(ctx context.Context, holder *status.Holder) error {
 		return nil
 	}
 	// The members know only the request, and the holder may have a later lease than its first one.
-	lock, _ := h.client.InspectLock(ctx, h.name) // If the agent is unavailable, the next call reports that.
+	lock, _ := d.client.InspectLock(ctx, d.name) // If the agent is unavailable, the next call reports that.
 	i := slices.IndexFunc(lock.Holders, func(now status.Holder) bool { return isSameLease(holder, &now) })
 	switch {
 	case i < 0:
 		return nil
-	case !lock.Holders[i].Confirmed || h.lease != "":
+	case !lock.Holders[i].Confirmed || d.lease != "":
 		return exit.FromAgent(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: `+
-			`check "dmutex locks %[2]s", and try again`, holder.Host, h.name))
+			`check "dmutex locks %[2]s", and try again`, holder.Host, d.name))
 	}
 	*holder = lock.Holders[i]
-	return h.ask(ctx, holder)
+	return d.request(ctx, holder)
 }
 
 // awaitPoll waits until the next inspection is due. It reports false if the deadline has passed or
@@ -144,16 +145,16 @@ func awaitPoll(ctx context.Context, deadline time.Time) bool {
 
 // await inspects the lock until the handoff is complete or the deadline has passed. It keeps
 // polling while the agent restarts.
-func (h *handoff) await(ctx context.Context, deadline time.Time) error {
+func (d *stepDown) await(ctx context.Context, deadline time.Time) error {
 	for {
-		lock, err := h.client.InspectLock(ctx, h.name)
+		lock, err := d.client.InspectLock(ctx, d.name)
 		if err == nil {
-			err = h.checkComplete(&lock)
+			err = d.checkComplete(&lock)
 		} else {
 			err = exit.FromAgent(err)
 		}
 		if err == nil {
-			return errors.Join(h.reportKills(ctx), h.report(&lock))
+			return errors.Join(d.reportKills(ctx), d.report(&lock))
 		}
 		if !awaitPoll(ctx, deadline) {
 			return err
@@ -162,10 +163,10 @@ func (h *handoff) await(ctx context.Context, deadline time.Time) error {
 }
 
 // checkComplete returns the error for a handoff that is still in progress when --wait ends.
-func (h *handoff) checkComplete(lock *status.Lock) error {
-	if i := slices.IndexFunc(lock.Holders, h.wasAsked); i >= 0 {
+func (d *stepDown) checkComplete(lock *status.Lock) error {
+	if i := slices.IndexFunc(lock.Holders, d.wasAsked); i >= 0 {
 		return exit.Busyf("%s still holds %s after %v. The request stays in effect: "+
-			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, h.name, h.wait)
+			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, d.name, d.wait)
 	}
 	hasNewHolder := slices.ContainsFunc(lock.Holders, func(holder status.Holder) bool { return holder.Holds })
 	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0
@@ -173,17 +174,17 @@ func (h *handoff) checkComplete(lock *status.Lock) error {
 	case hasNewHolder:
 		return nil
 	case !lock.Available:
-		return exit.Unavailablef("%s %s", h.name, problem.WhyUnavailable(lock))
+		return exit.Unavailablef("%s %s", d.name, problem.WhyUnavailable(lock))
 	case hasCallers:
 		return exit.Busyf("%s was released, but no waiter has acquired it within %v: "+
-			`check "dmutex locks %[1]s"`, h.name, h.wait)
+			`check "dmutex locks %[1]s"`, d.name, d.wait)
 	}
 	return nil
 }
 
 // wasAsked reports whether a holder is one of those that were asked to step down.
-func (h *handoff) wasAsked(now status.Holder) bool {
-	return slices.ContainsFunc(h.holders, func(asked status.Holder) bool { return isSameLease(&asked, &now) })
+func (d *stepDown) wasAsked(now status.Holder) bool {
+	return slices.ContainsFunc(d.holders, func(asked status.Holder) bool { return isSameLease(&asked, &now) })
 }
 
 // isSameLease compares the holders of two inspections. If the holder's node has not confirmed the
@@ -197,17 +198,17 @@ func isSameLease(a, b *status.Holder) bool {
 
 // reportKills names each holder whose command had to be killed, as far as the agent's history shows
 // that. The history can lag behind the handoff for a moment.
-func (h *handoff) reportKills(ctx context.Context) error {
+func (d *stepDown) reportKills(ctx context.Context) error {
 	deadline := time.Now().Add(historyWait)
-	spans := h.spans(ctx)
+	spans := d.spans(ctx)
 	for slices.ContainsFunc(spans, func(s wire.Span) bool { return s.Ongoing }) && awaitPoll(ctx, deadline) {
-		spans = h.spans(ctx)
+		spans = d.spans(ctx)
 	}
 	for _, s := range spans {
 		if !strings.Contains(s.Detail, lockcmd.KilledText) {
 			continue
 		}
-		if err := printLine(h.out, "warning: the command on %s did not stop in time, and received SIGKILL: "+
+		if err := printLine(d.out, "warning: the command on %s did not stop in time, and received SIGKILL: "+
 			"check its log, or raise its --stop-timeout", s.Host); err != nil {
 			return err
 		}
@@ -216,27 +217,27 @@ func (h *handoff) reportKills(ctx context.Context) error {
 }
 
 // spans returns the records of the leases that were asked to step down.
-func (h *handoff) spans(ctx context.Context) []wire.Span {
-	history, _ := h.client.History(ctx) // The handoff has succeeded, even if the history is unavailable.
+func (d *stepDown) spans(ctx context.Context) []wire.Span {
+	history, _ := d.client.History(ctx) // The handoff has succeeded, even if the history is unavailable.
 	return slices.DeleteFunc(history.Spans, func(s wire.Span) bool {
 		isOf := func(holder status.Holder) bool { return holder.RequestID == s.RequestID }
-		return s.Name != h.name || !slices.ContainsFunc(h.holders, isOf)
+		return s.Name != d.name || !slices.ContainsFunc(d.holders, isOf)
 	})
 }
 
 // report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
-func (h *handoff) report(lock *status.Lock) error {
+func (d *stepDown) report(lock *status.Lock) error {
 	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
-	result := h.name + " was released, and nobody was waiting for it"
+	result := d.name + " was released, and nobody was waiting for it"
 	switch {
-	case len(holders) > 1, !h.holders[0].Exclusive(): // The other holders may not be new.
-		result = fmt.Sprintf("stepped down from %s; other holders: %d", h.name, len(holders))
+	case len(holders) > 1, !d.holders[0].Exclusive(): // The other holders may not be new.
+		result = fmt.Sprintf("stepped down from %s; other holders: %d", d.name, len(holders))
 	case len(holders) == 1:
-		result = fmt.Sprintf("%s now holds %s", holders[0].Host, h.name)
+		result = fmt.Sprintf("%s now holds %s", holders[0].Host, d.name)
 	}
-	isSuccessor := func(holder status.Holder) bool { return holder.Host == h.to }
-	if h.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
-		return fmt.Errorf("%s did not take over; %s. Check the log of its candidate", h.to, result)
+	isSuccessor := func(holder status.Holder) bool { return holder.Host == d.to }
+	if d.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
+		return fmt.Errorf("%s did not take over; %s. Check the log of its candidate", d.to, result)
 	}
-	return printLine(h.out, "%s", result)
+	return printLine(d.out, "%s", result)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// watcher calls Config.Watch while the command is expected to work.
-type watcher struct {
+// backgroundCall calls Config.WhileRunning while the command is expected to work.
+type backgroundCall struct {
 	cfg         *Config
 	pausedUntil time.Duration      // Until this time, the command may be handling a request to exit.
 	cancel      context.CancelFunc // It cancels the latest call, and is nil before the first one.
@@ -20,38 +20,38 @@ type watcher struct {
 
 // update starts or cancels the call. running is true from the start of the command until it exits
 // or its termination begins. update does not block.
-func (w *watcher) update(running bool) {
-	wanted := running && w.cfg.Watch != nil && leaseclock.Now() >= w.pausedUntil
-	active := w.cancel != nil && !async.IsClosed(w.done)
+func (b *backgroundCall) update(running bool) {
+	wanted := running && b.cfg.WhileRunning != nil && leaseclock.Now() >= b.pausedUntil
+	active := b.cancel != nil && !async.IsClosed(b.done)
 	switch {
 	case active && !wanted:
-		w.cancel()
+		b.cancel()
 	case wanted && !active:
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
-		w.cancel = cancel
-		w.done = done
+		b.cancel = cancel
+		b.done = done
 		go func() {
 			defer close(done)
-			w.cfg.Watch(ctx)
+			b.cfg.WhileRunning(ctx)
 			<-ctx.Done()
 		}()
 	}
 }
 
-// noteSignal pauses the watch for the stop timeout if sig asks the command to exit. A command that
-// ignores the signal is watched again afterward.
-func (w *watcher) noteSignal(sig os.Signal) {
+// noteSignal pauses the calls for the stop timeout if sig asks the command to exit. If the command
+// ignores the signal, the calls resume afterward.
+func (b *backgroundCall) noteSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT:
-		w.pausedUntil = leaseclock.Now() + w.cfg.StopTimeout
+		b.pausedUntil = leaseclock.Now() + b.cfg.StopTimeout
 	}
 }
 
 // close cancels the call, and waits until it has returned.
-func (w *watcher) close() {
-	if w.cancel != nil {
-		w.cancel()
-		<-w.done
+func (b *backgroundCall) close() {
+	if b.cancel != nil {
+		b.cancel()
+		<-b.done
 	}
 }
