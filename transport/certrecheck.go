@@ -84,7 +84,7 @@ func (t *TCP) recheckName(l *link) {
 // revoke closes and counts a connection, unless it is closed already.
 func (t *TCP) revoke(l *link) {
 	l.once.Do(func() {
-		t.count.add(&t.count.Revoked, 1)
+		t.count.add(&t.count.total.Revoked, 1)
 		l.end()
 	})
 }

@@ -121,7 +121,7 @@ func (d *dialer) run() {
 			}
 		}
 	}
-	d.t.count.add(&d.t.count.DroppedBroken, d.q.discard())
+	d.t.count.add(&d.t.count.total.DroppedBroken, d.q.discard())
 }
 
 // replacement blocks until it has a connection that replaces l, which it closes or supersedes. It
@@ -260,7 +260,7 @@ func (d *dialer) backoff() time.Duration {
 // dial connects to the member and completes the handshake.
 func (d *dialer) dial() (*link, error) {
 	t := d.t
-	t.count.add(&t.count.Dials, 1)
+	t.count.add(&t.count.total.Dials, 1)
 	conn, err := d.connect()
 	if err != nil {
 		return nil, fmt.Errorf("transport: dial peer %q: %w", d.name, err)
@@ -345,16 +345,16 @@ func (d *dialer) failed(err error) {
 	}
 	switch {
 	case isMismatch:
-		t.count.add(&t.count.Mismatches, 1)
+		t.count.add(&t.count.total.Mismatches, 1)
 		t.handler.PeerMismatch(mismatch)
 	case busy:
-		t.count.add(&t.count.DialsBusy, 1)
+		t.count.add(&t.count.total.DialsBusy, 1)
 		t.handler.PeerBusy(d.name)
 	case tlsFailure || wasBusy || isRefusal(err):
-		t.count.add(&t.count.DialsRefused, 1)
+		t.count.add(&t.count.total.DialsRefused, 1)
 		t.handler.PeerRefused(d.name)
 	default:
-		t.count.add(&t.count.DialsFailed, 1)
+		t.count.add(&t.count.total.DialsFailed, 1)
 	}
 }
 

@@ -132,9 +132,9 @@ func (l *link) read() {
 		if err != nil {
 			switch {
 			case errors.Is(err, errDamaged):
-				count.add(&count.Damaged, 1)
+				count.add(&count.total.Damaged, 1)
 			case errors.Is(err, ErrInvalidFrame), errors.Is(err, io.ErrUnexpectedEOF):
-				count.add(&count.DecodeErrors, 1)
+				count.add(&count.total.DecodeErrors, 1)
 			}
 			return
 		}
@@ -180,7 +180,7 @@ func (l *link) deliver(m node.Message) {
 	wrongDirection := m.Type.FromMember() == l.inbound
 	wrongRole := membersOnly && l.client
 	if wrongDirection || wrongRole {
-		l.t.count.add(&l.t.count.Misaddressed, 1)
+		l.t.count.add(&l.t.count.total.Misaddressed, 1)
 		return
 	}
 	if async.IsClosed(l.t.closing) {
@@ -253,7 +253,7 @@ func (l *link) flush() bool {
 		}
 		if err != nil {
 			l.header = nil // It may be lost, and another goroutine may write before the link closes.
-			count.add(&count.DroppedBroken, frames)
+			count.add(&count.total.DroppedBroken, frames)
 			return false
 		}
 		count.sent(frames, len(l.batch))

@@ -35,11 +35,11 @@ type Stats struct {
 
 // counters is a Stats that is safe for concurrent use.
 type counters struct {
-	mu sync.Mutex
-	Stats
+	mu    sync.Mutex
+	total Stats
 }
 
-// add increases one of the fields of c.Stats by n.
+// add increases one of the fields of c.total by n.
 func (c *counters) add(which *uint64, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,9 +50,9 @@ func (c *counters) add(which *uint64, n int) {
 func (c *counters) sent(frames, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.Writes++
-	c.FramesOut += uint64(frames)
-	c.BytesOut += uint64(bytes)
+	c.total.Writes++
+	c.total.FramesOut += uint64(frames)
+	c.total.BytesOut += uint64(bytes)
 }
 
 // received counts a payload and the result of decoding it. It returns false if the payload is
@@ -60,15 +60,15 @@ func (c *counters) sent(frames, bytes int) {
 func (c *counters) received(payload []byte, isMessage bool, err error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.BytesIn += uint64(frameHeader + len(payload))
+	c.total.BytesIn += uint64(frameHeader + len(payload))
 	switch {
 	case isMessage:
-		c.FramesIn++
+		c.total.FramesIn++
 	case err == nil: // The payload is a common header.
 	case errors.Is(err, ErrUnknownType):
-		c.Unknown++
+		c.total.Unknown++
 	default:
-		c.DecodeErrors++
+		c.total.DecodeErrors++
 		return false
 	}
 	return true
@@ -78,5 +78,5 @@ func (c *counters) received(payload []byte, isMessage bool, err error) bool {
 func (c *counters) stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.Stats
+	return c.total
 }

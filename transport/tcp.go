@@ -96,7 +96,7 @@ func (t *TCP) Start(h Handler) error {
 func (t *TCP) Send(m node.Message) {
 	q := t.queueFor(&m)
 	if q == nil {
-		t.count.add(&t.count.DroppedNoRoute, 1)
+		t.count.add(&t.count.total.DroppedNoRoute, 1)
 		return
 	}
 	q.put(&m, time.Now())
@@ -334,7 +334,7 @@ func (t *TCP) addLink(l *link) bool {
 	}
 	same := append(t.inbound[l.peer], l)
 	if len(same) > connsPerPeer {
-		t.count.add(&t.count.Replaced, 1)
+		t.count.add(&t.count.total.Replaced, 1)
 		same[0].close()
 		same = slices.Delete(same, 0, 1)
 	}
@@ -391,7 +391,7 @@ func (t *TCP) serveInbound(conn net.Conn) {
 	l := newLink(t, conn, br, got.name, true, newQueue(t.limits.Load(), &t.count))
 	l.client = got.role == roleClient
 	t.serve(l)
-	t.count.add(&t.count.DroppedBroken, l.q.discard())
+	t.count.add(&t.count.total.DroppedBroken, l.q.discard())
 }
 
 // inboundFailed counts an inbound connection whose handshake failed, and reports a mismatch to the
@@ -403,9 +403,9 @@ func (t *TCP) inboundFailed(err error, name string, addr net.Addr) {
 	t.cfg.Refusals.Refused(err, name, addr, true)
 	mismatch, isMismatch := errors.AsType[MismatchError](err)
 	if !isMismatch {
-		t.count.add(&t.count.HandshakesFailed, 1)
+		t.count.add(&t.count.total.HandshakesFailed, 1)
 		return
 	}
-	t.count.add(&t.count.Mismatches, 1)
+	t.count.add(&t.count.total.Mismatches, 1)
 	t.handler.PeerMismatch(mismatch)
 }

@@ -25,7 +25,7 @@ type check func(ctx context.Context, addr netip.Addr) error
 // runCheck runs a service's check once. The verdict is unknown if the check was canceled, or if it
 // failed because of a problem at this site.
 func (st *site) runCheck(ctx context.Context, s *service, addr netip.Addr) (seen verdict, why string) {
-	limited, cancel := context.WithTimeout(ctx, st.Timeout)
+	limited, cancel := context.WithTimeout(ctx, st.cfg.Timeout)
 	defer cancel()
 	switch err := s.check(limited, addr); {
 	case ctx.Err() != nil:

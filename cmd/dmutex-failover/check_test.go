@@ -25,7 +25,7 @@ func checkListener(ctx context.Context, t *testing.T, l net.Listener, url string
 	var err error
 	s.check, err = newCheck(s)
 	must(t, err)
-	seen, why := (&site{config: &config{Timeout: timeout}}).runCheck(ctx, s, at.Addr())
+	seen, why := (&site{cfg: &config{Timeout: timeout}}).runCheck(ctx, s, at.Addr())
 	return string(seen) + ": " + why
 }
 
@@ -117,7 +117,7 @@ func TestLocalFailuresAreNotVotesAgainstTheServer(t *testing.T) {
 		{routed, context.DeadlineExceeded, down},
 	} {
 		s := &service{check: func(context.Context, netip.Addr) error { return tt.err }}
-		st := &site{config: &config{Timeout: opTimeout}}
+		st := &site{cfg: &config{Timeout: opTimeout}}
 		if got, _ := st.runCheck(t.Context(), s, tt.addr); got != tt.want {
 			t.Errorf("%s: %v: the verdict is %q, want %q", tt.addr, tt.err, got, tt.want)
 		}

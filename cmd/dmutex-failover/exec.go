@@ -15,18 +15,18 @@ import (
 // execRecord is a record that an external command reads and changes. The command receives the
 // fencing token in DMUTEX_TOKEN, and must refuse late writes itself.
 type execRecord struct {
-	*service
+	service *service
 	command string
 }
 
 func (r *execRecord) read(ctx context.Context) (current state, err error) {
-	out, err := r.run(ctx, 0, "list", r.Name, r.recordType())
+	out, err := r.run(ctx, 0, "list", r.service.Name, r.service.recordType())
 	if err != nil {
 		return current, err
 	}
 	for word := range strings.FieldsSeq(string(out)) {
 		addr, err := netip.ParseAddr(word)
-		if err != nil || addr.Is4() != r.Addresses[0].Is4() {
+		if err != nil || addr.Is4() != r.service.Addresses[0].Is4() {
 			return current, fmt.Errorf("list must print only this record's addresses, not %.80q", word)
 		}
 		current.addrs = append(current.addrs, addr)
@@ -35,7 +35,7 @@ func (r *execRecord) read(ctx context.Context) (current state, err error) {
 }
 
 func (r *execRecord) write(ctx context.Context, _ state, c change, token uint64) error {
-	_, err := r.run(ctx, token, string(c.action), r.Name, r.recordType(), c.addr.String())
+	_, err := r.run(ctx, token, string(c.action), r.service.Name, r.service.recordType(), c.addr.String())
 	return err
 }
 

@@ -20,7 +20,7 @@ type provider interface {
 // providerRecord is a record at a DNS provider. libdns has no conditional writes, so this backend
 // cannot refuse a late write.
 type providerRecord struct {
-	*service
+	service  *service
 	provider provider
 }
 
@@ -40,12 +40,12 @@ func newProviderRecord(s *service, name, settings string) (record, error) {
 }
 
 func (r *providerRecord) read(ctx context.Context) (current state, err error) {
-	all, err := r.provider.GetRecords(ctx, r.Zone+".")
+	all, err := r.provider.GetRecords(ctx, r.service.Zone+".")
 	for _, rr := range all {
 		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
 		a, isAddress := parsed.(libdns.Address)
-		hasName := isAddress && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name)
-		if hasName && a.RR().Type == r.recordType() {
+		hasName := isAddress && strings.EqualFold(libdns.AbsoluteName(a.Name, r.service.Zone), r.service.Name)
+		if hasName && a.RR().Type == r.service.recordType() {
 			current.addrs = append(current.addrs, a.IP)
 			current.ttl = a.TTL
 		}
@@ -54,12 +54,12 @@ func (r *providerRecord) read(ctx context.Context) (current state, err error) {
 }
 
 func (r *providerRecord) write(ctx context.Context, previous state, c change, _ uint64) error {
-	address := libdns.Address{Name: libdns.RelativeName(r.Name, r.Zone), IP: c.addr}
+	address := libdns.Address{Name: libdns.RelativeName(r.service.Name, r.service.Zone), IP: c.addr}
 	apply := r.provider.DeleteRecords
 	if c.action == add {
 		address.TTL = previous.ttl
 		apply = r.provider.AppendRecords
 	}
-	_, err := apply(ctx, r.Zone+".", []libdns.Record{address})
+	_, err := apply(ctx, r.service.Zone+".", []libdns.Record{address})
 	return err
 }

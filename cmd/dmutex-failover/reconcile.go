@@ -34,7 +34,7 @@ func (st *site) agreed(s *service, all votes) verdicts {
 	agreed := verdicts{}
 	for _, addr := range s.all() {
 		for _, v := range []verdict{up, down} {
-			if sites := all[ballot(v, s, addr)]; len(sites) >= st.Agree {
+			if sites := all[ballot(v, s, addr)]; len(sites) >= st.cfg.Agree {
 				if slices.Contains(sites, st.node.Name()) {
 					agreed[addr] = v
 				}
@@ -89,7 +89,7 @@ func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 		}
 		return true, nil
 	}
-	if st.dryRun {
+	if st.cfg.dryRun {
 		st.recordDecision(s, "would "+string(c.action), "address", c.addr, "why", c.reason())
 		return true, nil
 	}

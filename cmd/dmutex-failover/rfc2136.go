@@ -19,7 +19,7 @@ import (
 // rfc2136Record is a record on a DNS server that accepts dynamic updates (RFC 2136), signed with
 // TSIG. A separate TXT record stores the fencing token of the last write.
 type rfc2136Record struct {
-	*service
+	service                *service
 	server                 string
 	algorithm, key, secret string
 }
@@ -39,7 +39,7 @@ func newRFC2136Record(s *service, server, key string) (record, error) {
 
 func (r *rfc2136Record) read(ctx context.Context) (current state, err error) {
 	fence := async(func() (uint64, error) { return r.readToken(ctx) })
-	answer, err := r.lookup(ctx, dns.Fqdn(r.Name), dns.StringToType[r.recordType()])
+	answer, err := r.lookup(ctx, dns.Fqdn(r.service.Name), dns.StringToType[r.service.recordType()])
 	for _, rr := range answer {
 		addr, err := netip.ParseAddr(dns.Field(rr, 1))
 		if err != nil {
@@ -92,7 +92,7 @@ func (r *rfc2136Record) write(ctx context.Context, previous state, c change, tok
 		return fmt.Errorf("fencing token %d is too old: %s has %d; delete that record if another cluster wrote it",
 			token, r.fence(0).Header().Name, previous.token)
 	}
-	update := new(dns.Msg).SetUpdate(dns.Fqdn(r.Zone))
+	update := new(dns.Msg).SetUpdate(dns.Fqdn(r.service.Zone))
 	for _, addr := range previous.addrs {
 		update.Used([]dns.RR{r.address(addr, 0)})
 	}
@@ -114,7 +114,7 @@ func (r *rfc2136Record) write(ctx context.Context, previous state, c change, tok
 
 // fence returns the TXT record that stores a fencing token.
 func (r *rfc2136Record) fence(token uint64) dns.RR {
-	name := dns.CanonicalName("_dmutex-" + r.recordType() + "." + r.Name)
+	name := dns.CanonicalName("_dmutex-" + r.service.recordType() + "." + r.service.Name)
 	return &dns.TXT{
 		Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT, Class: dns.ClassINET},
 		Txt: []string{strconv.FormatUint(token, 10)},
@@ -123,8 +123,8 @@ func (r *rfc2136Record) fence(token uint64) dns.RR {
 
 func (r *rfc2136Record) address(addr netip.Addr, ttl time.Duration) dns.RR {
 	header := dns.RR_Header{
-		Name:   dns.Fqdn(r.Name),
-		Rrtype: dns.StringToType[r.recordType()],
+		Name:   dns.Fqdn(r.service.Name),
+		Rrtype: dns.StringToType[r.service.recordType()],
 		Ttl:    uint32(ttl.Seconds()),
 	}
 	if addr.Is4() {

@@ -12,7 +12,7 @@ import (
 // site is one instance of the program. It checks the servers, publishes the results to the other
 // sites, and competes with the other sites to update the records.
 type site struct {
-	*config
+	cfg     *config
 	node    *dmutex.Node
 	log     *slog.Logger
 	metrics exporter
@@ -22,7 +22,7 @@ type site struct {
 
 func newSite(cfg *config, node *dmutex.Node, log *slog.Logger) *site {
 	return &site{
-		config:  cfg,
+		cfg:     cfg,
 		node:    node,
 		log:     log.With("node", node.Name()),
 		metrics: newExporter(),
@@ -36,7 +36,7 @@ func newSite(cfg *config, node *dmutex.Node, log *slog.Logger) *site {
 func (st *site) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	var counts []chan votes
-	for _, s := range st.Services {
+	for _, s := range st.cfg.Services {
 		for _, addr := range s.all() {
 			wg.Go(func() { st.checkLoop(ctx, s, addr) })
 		}

@@ -42,9 +42,9 @@ func ballot(v verdict, s *service, addr netip.Addr) string {
 // sites (votes) after enough consecutive equal results, and withdraws that result at the first
 // result that differs.
 func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
-	ticker := time.NewTicker(st.Interval)
+	ticker := time.NewTicker(st.cfg.Interval)
 	defer ticker.Stop()
-	needed := map[verdict]int{down: st.Failures, up: st.Successes}
+	needed := map[verdict]int{down: st.cfg.Failures, up: st.cfg.Successes}
 	last := unknown
 	streak := 0
 	withdraw := func() {}
@@ -143,7 +143,7 @@ func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 		// Ignore the error: a failed count has no votes, so this site changes no DNS record. The
 		// dmutex node already logs which members are unreachable.
 		all, _ := st.count(ctx)
-		st.metrics.setVotes(st.Services, all)
+		st.metrics.setVotes(st.cfg.Services, all)
 		for _, c := range counts {
 			select {
 			case <-c:

@@ -143,8 +143,8 @@ func TestStoppedMemberIsReportedDown(t *testing.T) {
 		if delay := m.DownSince.Sub(stopped); m.Alive || m.Relayed || delay <= 0 || delay > 4*testTTL {
 			t.Errorf("a sees c as %+v, want it down within %v of %v", m, 4*testTTL, stopped)
 		}
-		if m.Addr != "c:7970" {
-			t.Errorf("Addr = %q, want the metadata to be retained", m.Addr)
+		if m.Metadata.Addr != "c:7970" {
+			t.Errorf("Addr = %q, want the metadata to be retained", m.Metadata.Addr)
 		}
 		if n := net.count(net.reported, "c"); n != 2 {
 			t.Errorf("OnDown was called %d times, want once on each of a and b", n)

@@ -16,7 +16,7 @@ import (
 // member can reach, so to an isolated member all others appear to be down.
 type Member struct {
 	// Metadata is what the member published last. It is retained while the member is down.
-	Metadata
+	Metadata Metadata
 	// Alive reports that the member has been seen and has not been declared dead since.
 	Alive bool
 	// Relayed reports that the latest probe was answered only by way of another member.

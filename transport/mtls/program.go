@@ -94,7 +94,7 @@ func certificateSource(config *tls.Config) func() (*tls.Certificate, error) {
 
 // program is the use of a Program by one node.
 type program struct {
-	*Program
+	source *Program
 
 	cluster     string
 	getting     chan struct{} // has an element for each call of get that has not returned
@@ -106,7 +106,7 @@ type program struct {
 
 // ownCertificate is a certificate that the program has supplied for this node.
 type ownCertificate struct {
-	*verifiedPeer
+	verified *verifiedPeer
 
 	pair *tls.Certificate
 }
@@ -117,7 +117,7 @@ func FromProgram(p *Program, cluster string) (*Credentials, error) {
 	s := &state{roots: p.roots, config: newConfig(), changed: make(chan struct{})}
 	s.config.CurvePreferences = p.curves
 	s.program = &program{
-		Program:     p,
+		source:      p,
 		cluster:     cluster,
 		getting:     make(chan struct{}, maxCalls),
 		identifying: make(chan struct{}, maxCalls),
@@ -126,7 +126,7 @@ func FromProgram(p *Program, cluster string) (*Credentials, error) {
 	if own == nil {
 		return nil, err
 	}
-	s.id = own.id
+	s.id = own.verified.id
 	s.untimely = err
 	s.program.latest.Store(own)
 	return holding(s), nil
@@ -136,7 +136,7 @@ func FromProgram(p *Program, cluster string) (*Credentials, error) {
 // the certificate is valid only at another time.
 func (s *state) fetch(timeout time.Duration) (*ownCertificate, error) {
 	p := s.program
-	got, err := call(p.getting, timeout, p.supply)
+	got, err := call(p.getting, timeout, p.source.supply)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the program has supplied no certificate: %w", err)
@@ -150,8 +150,9 @@ func (s *state) fetch(timeout time.Duration) (*ownCertificate, error) {
 	if len(chain) == 0 || !certifies(chain[0], got.public) {
 		return nil, errors.New("the program has supplied a private key that does not belong to its certificate")
 	}
-	if latest := p.latest.Load(); latest != nil && slices.EqualFunc(chain, latest.chain, (*x509.Certificate).Equal) {
-		return &ownCertificate{latest.verifiedPeer, &got.pair}, nil // The key may have a new handle.
+	latest := p.latest.Load()
+	if latest != nil && slices.EqualFunc(chain, latest.verified.chain, (*x509.Certificate).Equal) {
+		return &ownCertificate{latest.verified, &got.pair}, nil // The key may have a new handle.
 	}
 	own, err := s.verifyOwn("this node's certificate", chain, nil)
 	if own == nil {
@@ -191,7 +192,7 @@ func (s *state) renew() *ownCertificate {
 	p := s.program
 	own, err := s.fetch(callTimeout)
 	if err == nil {
-		err = checkReplacement(own.id, s.id)
+		err = checkReplacement(own.verified.id, s.id)
 	}
 	if err != nil {
 		p.failure.Store(&err)
@@ -210,7 +211,7 @@ func (s *state) identifyByProgram(presented []*x509.Certificate, now time.Time) 
 	if _, err := s.buildChains(presented, RoleClient, now); err != nil {
 		return Identity{}, s.chainError(err, describe(leaf), now)
 	}
-	id, err := call(p.identifying, callTimeout, func() (Identity, error) { return p.identify(leaf) })
+	id, err := call(p.identifying, callTimeout, func() (Identity, error) { return p.source.identify(leaf) })
 	switch {
 	case errors.Is(err, errCallFailed):
 		return Identity{}, Refusalf(ReasonOther, "%s cannot be identified: %v", describe(leaf), err)

@@ -33,7 +33,7 @@ const (
 // stepDown is the request of "dmutex unlock" that the holders give up a lock. It then waits for the
 // handoff to the next holder.
 type stepDown struct {
-	*unlockOptions
+	opts *unlockOptions
 
 	client  *client.Client
 	holders []status.Holder // The holders that are asked to step down.
@@ -43,24 +43,24 @@ type stepDown struct {
 
 // run asks the holders to step down, and waits for the result.
 func (d *stepDown) run(ctx context.Context) error {
-	deadline := time.Now().Add(d.wait)
-	if d.to != "" {
+	deadline := time.Now().Add(d.opts.wait)
+	if d.opts.to != "" {
 		d.findSuccessor(ctx)
 	}
 	switch first := &d.holders[0]; {
-	case first.Host != d.to || len(d.holders) > 1:
+	case first.Host != d.opts.to || len(d.holders) > 1:
 	case first.SteppingDown:
 		return exit.Busyf("%s holds %s, but is stepping down: "+
-			"repeat this command when its candidate waits again", d.to, d.name)
+			"repeat this command when its candidate waits again", d.opts.to, d.opts.name)
 	default:
-		return printLine(d.out, "%s already holds %s", d.to, d.name)
+		return printLine(d.out, "%s already holds %s", d.opts.to, d.opts.name)
 	}
 	for i := range d.holders {
 		if err := d.request(ctx, &d.holders[i]); err != nil {
 			return err
 		}
 	}
-	if d.wait == 0 {
+	if d.opts.wait == 0 {
 		return nil
 	}
 	return d.await(ctx, deadline)
@@ -69,20 +69,20 @@ func (d *stepDown) run(ctx context.Context) error {
 // findSuccessor gives a candidate that has just been started the time to join the queue. It then
 // replaces --to by the name that the candidate uses, which may be with or without a domain.
 func (d *stepDown) findSuccessor(ctx context.Context) {
-	deadline := time.Now().Add(min(d.wait, candidateWait))
+	deadline := time.Now().Add(min(d.opts.wait, candidateWait))
 	for {
 		callers := []status.Caller{d.holders[0].Caller}
 		for _, w := range d.waiters {
 			callers = append(callers, w.Caller)
 		}
-		if host := matchHost(callers, d.to); host != "" {
-			d.to = host
+		if host := matchHost(callers, d.opts.to); host != "" {
+			d.opts.to = host
 			return
 		}
 		if !awaitPoll(ctx, deadline) {
 			return
 		}
-		lock, _ := d.client.InspectLock(ctx, d.name) // If the agent is unavailable, the next call reports that.
+		lock, _ := d.client.InspectLock(ctx, d.opts.name) // If the agent is unavailable, the next call reports that.
 		d.waiters = lock.Waiters
 	}
 }
@@ -111,7 +111,7 @@ func matchHost(callers []status.Caller, name string) string {
 // request asks one holder to step down. It is not an error if the lease has ended, because a holder may
 // step down before its confirmation arrives.
 func (d *stepDown) request(ctx context.Context, holder *status.Holder) error {
-	err := d.client.RequestStepDown(ctx, d.name, holder.LeaseID, d.who, d.to)
+	err := d.client.RequestStepDown(ctx, d.opts.name, holder.LeaseID, d.opts.who, d.opts.to)
 	switch code := status.CodeOf(err); {
 	case err == nil:
 		return printLine(d.out, "asked %s to step down", holder.Host)
@@ -123,14 +123,14 @@ func (d *stepDown) request(ctx context.Context, holder *status.Holder) error {
 		return nil
 	}
 	// The members know only the request, and the holder may have a later lease than its first one.
-	lock, _ := d.client.InspectLock(ctx, d.name) // If the agent is unavailable, the next call reports that.
+	lock, _ := d.client.InspectLock(ctx, d.opts.name) // If the agent is unavailable, the next call reports that.
 	i := slices.IndexFunc(lock.Holders, func(now status.Holder) bool { return isSameLease(holder, &now) })
 	switch {
 	case i < 0:
 		return nil
-	case !lock.Holders[i].Confirmed || d.lease != "":
+	case !lock.Holders[i].Confirmed || d.opts.lease != "":
 		return exit.FromAgent(fmt.Errorf(`%s was not asked to step down, because its lease of %s is unknown: `+
-			`check "dmutex locks %[2]s", and try again`, holder.Host, d.name))
+			`check "dmutex locks %[2]s", and try again`, holder.Host, d.opts.name))
 	}
 	*holder = lock.Holders[i]
 	return d.request(ctx, holder)
@@ -147,7 +147,7 @@ func awaitPoll(ctx context.Context, deadline time.Time) bool {
 // polling while the agent restarts.
 func (d *stepDown) await(ctx context.Context, deadline time.Time) error {
 	for {
-		lock, err := d.client.InspectLock(ctx, d.name)
+		lock, err := d.client.InspectLock(ctx, d.opts.name)
 		if err == nil {
 			err = d.checkComplete(&lock)
 		} else {
@@ -166,7 +166,7 @@ func (d *stepDown) await(ctx context.Context, deadline time.Time) error {
 func (d *stepDown) checkComplete(lock *status.Lock) error {
 	if i := slices.IndexFunc(lock.Holders, d.wasAsked); i >= 0 {
 		return exit.Busyf("%s still holds %s after %v. The request stays in effect: "+
-			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, d.name, d.wait)
+			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, d.opts.name, d.opts.wait)
 	}
 	hasNewHolder := slices.ContainsFunc(lock.Holders, func(holder status.Holder) bool { return holder.Holds })
 	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0
@@ -174,10 +174,10 @@ func (d *stepDown) checkComplete(lock *status.Lock) error {
 	case hasNewHolder:
 		return nil
 	case !lock.Available:
-		return exit.Unavailablef("%s %s", d.name, problem.WhyUnavailable(lock))
+		return exit.Unavailablef("%s %s", d.opts.name, problem.WhyUnavailable(lock))
 	case hasCallers:
 		return exit.Busyf("%s was released, but no waiter has acquired it within %v: "+
-			`check "dmutex locks %[1]s"`, d.name, d.wait)
+			`check "dmutex locks %[1]s"`, d.opts.name, d.opts.wait)
 	}
 	return nil
 }
@@ -221,23 +221,23 @@ func (d *stepDown) spans(ctx context.Context) []wire.Span {
 	history, _ := d.client.History(ctx) // The handoff has succeeded, even if the history is unavailable.
 	return slices.DeleteFunc(history.Spans, func(s wire.Span) bool {
 		isOf := func(holder status.Holder) bool { return holder.RequestID == s.RequestID }
-		return s.Name != d.name || !slices.ContainsFunc(d.holders, isOf)
+		return s.Name != d.opts.name || !slices.ContainsFunc(d.holders, isOf)
 	})
 }
 
 // report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
 func (d *stepDown) report(lock *status.Lock) error {
 	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
-	result := d.name + " was released, and nobody was waiting for it"
+	result := d.opts.name + " was released, and nobody was waiting for it"
 	switch {
 	case len(holders) > 1, !d.holders[0].Exclusive(): // The other holders may not be new.
-		result = fmt.Sprintf("stepped down from %s; other holders: %d", d.name, len(holders))
+		result = fmt.Sprintf("stepped down from %s; other holders: %d", d.opts.name, len(holders))
 	case len(holders) == 1:
-		result = fmt.Sprintf("%s now holds %s", holders[0].Host, d.name)
+		result = fmt.Sprintf("%s now holds %s", holders[0].Host, d.opts.name)
 	}
-	isSuccessor := func(holder status.Holder) bool { return holder.Host == d.to }
-	if d.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
-		return fmt.Errorf("%s did not take over; %s. Check the log of its candidate", d.to, result)
+	isSuccessor := func(holder status.Holder) bool { return holder.Host == d.opts.to }
+	if d.opts.to != "" && !slices.ContainsFunc(holders, isSuccessor) {
+		return fmt.Errorf("%s did not take over; %s. Check the log of its candidate", d.opts.to, result)
 	}
 	return printLine(d.out, "%s", result)
 }

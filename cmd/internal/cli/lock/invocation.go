@@ -21,7 +21,7 @@ import (
 
 // invocation holds the state of one run of "dmutex lock".
 type invocation struct {
-	waitReport
+	waitReport waitReport
 
 	opts     *options
 	files    stdio
@@ -53,7 +53,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	}
 	r := &invocation{opts: opts, files: files, attended: isAttended(files), asked: began, ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
-		r.lastContact = r.asked
+		r.waitReport.lastContact = r.asked
 	}
 	if err := r.prepareWork(); err != nil {
 		return err

@@ -35,7 +35,7 @@ func TestLateRenewalIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lease.Unlock(t.Context()) }()
-	warned := &commandLease{Lease: lease, warnedDeadline: leaseclock.Now()}
+	warned := &commandLease{acquired: lease, warnedDeadline: leaseclock.Now()}
 	for offset, want := range map[time.Duration]string{time.Second: "the members answered too late", 0: "the agent did not answer"} {
 		if got := warned.lossReason(warned.warnedDeadline - offset); !strings.Contains(got, want) {
 			t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)

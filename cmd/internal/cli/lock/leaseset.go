@@ -55,7 +55,7 @@ func newLeaseSet(run *invocation) *leaseSet {
 
 func (s *leaseSet) attach(held client.Leases) {
 	for _, lease := range held {
-		s.each[slices.Index(s.run.opts.names, lease.Name())].Lease = lease
+		s.each[slices.Index(s.run.opts.names, lease.Name())].acquired = lease
 	}
 	s.held = held
 	s.lost = held.Context().Done()
@@ -86,7 +86,7 @@ func (s *leaseSet) stop(cause *exit.Error) {
 // stopOnStepDown stops the work when an operator or a draining agent asks the holder to step down.
 func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 	select {
-	case <-lease.StepDownRequested():
+	case <-lease.acquired.StepDownRequested():
 		s.stop(lease.stepDownError())
 	case <-s.lost:
 	}
@@ -157,10 +157,12 @@ func (s *leaseSet) Renewed() <-chan struct{} { return s.renewed }
 
 // weakest returns a lease that has ended, or else the lease with the earliest deadline.
 func (s *leaseSet) weakest() *commandLease {
-	if i := slices.IndexFunc(s.each, func(l *commandLease) bool { return l.Context().Err() != nil }); i >= 0 {
+	if i := slices.IndexFunc(s.each, func(l *commandLease) bool { return l.acquired.Context().Err() != nil }); i >= 0 {
 		return s.each[i]
 	}
-	return slices.MinFunc(s.each, func(a, b *commandLease) int { return cmp.Compare(a.Deadline(), b.Deadline()) })
+	return slices.MinFunc(s.each, func(a, b *commandLease) int {
+		return cmp.Compare(a.acquired.Deadline(), b.acquired.Deadline())
+	})
 }
 
 // awaitUsable blocks until the deadline is far enough away that a command would not be terminated
@@ -169,14 +171,14 @@ func (s *leaseSet) weakest() *commandLease {
 func (s *leaseSet) awaitUsable(ctx context.Context) error {
 	timeout := time.After(s.ttl)
 	renewalGap := s.ttl / 12 // The node extends a lease every sixteenth of its TTL, and the caller polls.
-	for l := s.weakest(); l.Remaining() <= 2*s.grace+renewalGap; l = s.weakest() {
+	for l := s.weakest(); l.acquired.Remaining() <= 2*s.grace+renewalGap; l = s.weakest() {
 		select {
 		case <-s.renewed:
-		case <-time.After(l.Remaining()):
+		case <-time.After(l.acquired.Remaining()):
 			return l.notStarted()
 		case <-timeout:
 			return notStartedError{
-				fmt.Errorf("released %s, because its renewals arrive too late to run a command", l.Name()),
+				fmt.Errorf("released %s, because its renewals arrive too late to run a command", l.acquired.Name()),
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -221,7 +223,7 @@ func (s *leaseSet) monitor(ctx context.Context) (conns []net.Conn, _ error) {
 func (s *leaseSet) giveUp(ctx context.Context, outcome error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()
-	_ = s.weakest().GiveUp(ctx, outcome)
+	_ = s.weakest().acquired.GiveUp(ctx, outcome)
 	s.release(ctx, outcome)
 	return outcome
 }

@@ -143,7 +143,7 @@ func tablesAsLists(markdown string) string {
 
 // setting describes one setting of the agent.
 type setting struct {
-	cli.FlagDescription
+	flag cli.FlagDescription
 
 	key, variable string
 	reloadable    bool

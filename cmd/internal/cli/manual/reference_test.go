@@ -36,7 +36,7 @@ func reference(t *testing.T) string {
 	var rows [][]string
 	for _, s := range settings() {
 		reload := map[bool]string{true: "yes", false: "no"}[s.reloadable]
-		rows = append(rows, []string{code(s.key), code(s.Syntax) + "<br>" + code(s.variable), withCode(s.Default), reload, sentence(s.Meaning)})
+		rows = append(rows, []string{code(s.key), code(s.flag.Syntax) + "<br>" + code(s.variable), withCode(s.flag.Default), reload, sentence(s.flag.Meaning)})
 	}
 	p.table("key in agent.toml, flag and variable, default, reload, meaning", rows)
 	p.add("## Exit status")

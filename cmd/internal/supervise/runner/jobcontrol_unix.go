@@ -38,7 +38,7 @@ func (s *supervisor) onSignal(received os.Signal) {
 	case unix.SIGTTIN, unix.SIGTTOU:
 		// Another process in the job, such as a pager, needs the terminal. If the job already has
 		// the terminal back, the signal is stale.
-		if s.terminal.reclaim(s.guard.group.ID) || s.terminal.isOurs() {
+		if s.jobControl.terminal.reclaim(s.guard.group.ID) || s.jobControl.terminal.isOurs() {
 			_ = unix.Kill(0, unix.SIGCONT)
 			return
 		}
@@ -46,15 +46,15 @@ func (s *supervisor) onSignal(received os.Signal) {
 	case unix.SIGTSTP:
 		s.stopCommand()
 	case unix.SIGCONT:
-		s.terminal.give(s.guard.group.ID)
-		s.postSignal(machine.Signal, sig)
+		s.jobControl.terminal.give(s.guard.group.ID)
+		s.common.postSignal(machine.Signal, sig)
 	default:
-		s.forwarded |= 1 << sig
+		s.jobControl.forwarded |= 1 << sig
 		kind := machine.Signal
-		if sig == unix.SIGHUP && s.terminal != nil && !isControllingTerminal(s.terminal.fd) {
+		if sig == unix.SIGHUP && s.jobControl.terminal != nil && !isControllingTerminal(s.jobControl.terminal.fd) {
 			kind = machine.Hangup
 		}
-		s.postSignal(kind, sig)
+		s.common.postSignal(kind, sig)
 	}
 }
 
@@ -64,11 +64,11 @@ func (s *supervisor) onSignal(received os.Signal) {
 func (s *supervisor) deathBy(sig unix.Signal) Death {
 	keyboardSignal := sig == unix.SIGINT || sig == unix.SIGQUIT
 	switch {
-	case sig == s.cfg.StopSignal && s.forwarded&(1<<unix.SIGTERM) != 0:
+	case sig == s.common.cfg.StopSignal && s.jobControl.forwarded&(1<<unix.SIGTERM) != 0:
 		return Death{Signal: unix.SIGTERM}
-	case s.forwarded&(1<<sig) != 0, s.result.Interrupt == sig:
+	case s.jobControl.forwarded&(1<<sig) != 0, s.common.result.Interrupt == sig:
 		return Death{Signal: sig}
-	case keyboardSignal && s.terminal.isWith(s.guard.group.ID):
+	case keyboardSignal && s.jobControl.terminal.isWith(s.guard.group.ID):
 		return Death{Signal: sig, Job: true}
 	}
 	return Death{}
@@ -78,10 +78,10 @@ func (s *supervisor) deathBy(sig unix.Signal) Death {
 // after the command is, because it must keep enforcing the lease on a command that ignores the
 // request.
 func (s *supervisor) stopCommand() {
-	if s.machine.Status().Ending != machine.NotEnded { // Nothing would report the stop of its descendants.
+	if s.common.machine.Status().Ending != machine.NotEnded { // Nothing would report the stop of its descendants.
 		return
 	}
-	s.stopForwarded = true
+	s.jobControl.stopForwarded = true
 	s.guard.signal(unix.SIGTSTP)
 }
 
@@ -92,27 +92,27 @@ func (s *supervisor) stopCommand() {
 func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {
-	case wanted && s.terminal.lend(s.guard.group.ID):
+	case wanted && s.jobControl.terminal.lend(s.guard.group.ID):
 		const lateStops = time.Second
-		s.lentUntil = leaseclock.Now() + lateStops
+		s.jobControl.lentUntil = leaseclock.Now() + lateStops
 		s.guard.signal(unix.SIGCONT)
-	case wanted && s.terminal != nil && !hasJobControl():
+	case wanted && s.jobControl.terminal != nil && !hasJobControl():
 		s.hangUp()
-	case s.state() >= machine.Exited:
+	case s.common.state() >= machine.Exited:
 		if !wanted { // A command that needs the terminal would only stop again.
 			s.guard.signal(unix.SIGCONT)
 		}
-	case s.cfg.NeverSuspend:
-		s.lentUntil = 0
-		s.terminal.take(s.guard.group.ID) // Ctrl-C then reaches this process, which continues the command.
-		go s.cfg.Warn(fmt.Errorf("the command is suspended, but its health checks continue: "+
+	case s.common.cfg.NeverSuspend:
+		s.jobControl.lentUntil = 0
+		s.jobControl.terminal.take(s.guard.group.ID) // Ctrl-C then reaches this process, which continues the command.
+		go s.common.cfg.Warn(fmt.Errorf("the command is suspended, but its health checks continue: "+
 			`to resume it, run "kill -CONT -%d"`, s.guard.group.ID))
-	case s.terminal.stopsJob(sig, s.guard.group.ID):
+	case s.jobControl.terminal.stopsJob(sig, s.guard.group.ID):
 		s.suspend(0, sig) // Stop the whole process group of this process.
-	case s.stopForwarded:
+	case s.jobControl.stopForwarded:
 		s.suspend(os.Getpid(), sig)
 	}
-	s.stopForwarded = false
+	s.jobControl.stopForwarded = false
 }
 
 // continueStragglers continues processes that have stopped although their group now has the
@@ -121,7 +121,7 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 // the time until it must be called again, because nothing announces such a stop.
 func (s *supervisor) continueStragglers() time.Duration {
 	const interval = 50 * time.Millisecond
-	if leaseclock.Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
+	if leaseclock.Now() >= s.jobControl.lentUntil || !s.jobControl.terminal.isWith(s.guard.group.ID) {
 		return machine.Never
 	}
 	// The command's state is read last, because Ctrl-Z can stop the whole group during the scan.
@@ -140,25 +140,25 @@ func (s *supervisor) continueStragglers() time.Duration {
 // hangUp terminates a command that needs the terminal although no shell can bring its job to the
 // foreground. The kernel does the same to a job whose shell has exited.
 func (s *supervisor) hangUp() {
-	if s.hungUp {
+	if s.jobControl.hungUp {
 		s.guard.signal(unix.SIGKILL) // The command ignored SIGHUP, and would stop again forever.
 		return
 	}
-	s.hungUp = true
-	s.post(machine.Event{Kind: machine.Hangup, Signal: unix.SIGHUP})
+	s.jobControl.hungUp = true
+	s.common.post(machine.Event{Kind: machine.Hangup, Signal: unix.SIGHUP})
 }
 
 // suspend stops target, so that the shell sees a stopped job. The target is the ID of this process,
 // or 0 for its group. After this process is continued, the next step checks the lease, and only
 // then continues the command.
 func (s *supervisor) suspend(target int, sig unix.Signal) {
-	s.lentUntil = 0
-	s.terminal.take(s.guard.group.ID)
+	s.jobControl.lentUntil = 0
+	s.jobControl.terminal.take(s.guard.group.ID)
 	if hasJobControl() {
 		s.staySuspended(target, sig)
 	}
-	s.terminal.give(s.guard.group.ID)
-	s.post(machine.Event{Kind: machine.Resume})
+	s.jobControl.terminal.give(s.guard.group.ID)
+	s.common.post(machine.Event{Kind: machine.Resume})
 }
 
 // staySuspended stops target, and returns when the user continues the job or the command must be
@@ -173,7 +173,7 @@ func (s *supervisor) staySuspended(target int, sig unix.Signal) {
 	signaled := func() bool { return len(continued) > 0 }
 	// After the guard's wake-up, a shell may consider the job to be running. The shell's fg command
 	// then passes the terminal to the job, but sends no SIGCONT.
-	resumed := func() bool { return signaled() || s.terminal.isOurs() }
+	resumed := func() bool { return signaled() || s.jobControl.terminal.isOurs() }
 	conns, ok := s.awaitAgent(signaled)
 	for ok && s.sleep(target, sig, conns, continued) {
 		target = os.Getpid() // The rest of the job is still stopped.
@@ -194,9 +194,9 @@ func (s *supervisor) sleep(target int, sig unix.Signal, conns []net.Conn, contin
 		closeAll(s.guard.connections...)
 		s.guard.connections = nil
 	}()
-	s.post(machine.Event{Kind: machine.Suspend})
+	s.common.post(machine.Event{Kind: machine.Suspend})
 	s.step()
-	if s.state() >= machine.Exited {
+	if s.common.state() >= machine.Exited {
 		return false
 	}
 	_ = unix.Kill(target, sig)
@@ -218,12 +218,12 @@ func (s *supervisor) sleep(target int, sig unix.Signal, conns []net.Conn, contin
 // or the command must be terminated.
 func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool) {
 	const pause = 20 * time.Millisecond
-	if s.cfg.Monitor == nil {
+	if s.common.cfg.Monitor == nil {
 		return nil, true
 	}
 	for !resumed() && !s.mustEnd() {
 		s.step() // The guard needs the renewals.
-		if conns, err := s.cfg.Monitor(); err == nil {
+		if conns, err := s.common.cfg.Monitor(); err == nil {
 			return conns, true
 		}
 		time.Sleep(pause)
@@ -233,12 +233,12 @@ func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool)
 
 // mustEnd reports whether the state of the lease requires the termination of the command.
 func (s *supervisor) mustEnd() bool {
-	lease := s.cfg.Lease
+	lease := s.common.cfg.Lease
 	return async.IsClosed(lease.Lost()) || async.IsClosed(lease.Stopping()) || s.nearsDeadline()
 }
 
 func (s *supervisor) nearsDeadline() bool {
-	terms := s.cfg.terms()
+	terms := s.common.cfg.terms()
 	return leaseclock.Now() >= terms.TerminationTime()
 }
 
@@ -253,9 +253,9 @@ func (s *supervisor) awaitRenewal() {
 	late := time.After(catchUp)
 	for {
 		select {
-		case <-s.cfg.Lease.Lost():
+		case <-s.common.cfg.Lease.Lost():
 			return
-		case <-s.cfg.Lease.Renewed():
+		case <-s.common.cfg.Lease.Renewed():
 		case <-loss:
 			loss = nil
 		case <-late:

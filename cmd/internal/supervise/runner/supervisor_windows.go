@@ -26,7 +26,7 @@ func Reserve(_, _ int) error { return nil }
 // supervisor is the state of one call of Run. This system has no guard process, so it carries out
 // the actions of both state machines.
 type supervisor struct {
-	supervision
+	common supervision
 
 	job        *job
 	guard      machine.Guard
@@ -48,44 +48,44 @@ func Run(cfg *Config) (Result, error) {
 	}
 	defer j.close()
 	terms := cfg.terms()
-	s := &supervisor{supervision: newSupervision(cfg, terms), job: j}
+	s := &supervisor{common: newSupervision(cfg, terms), job: j}
 	s.guard, _ = machine.NewGuard(terms)
-	s.post(machine.Event{Kind: machine.Start})
+	s.common.post(machine.Event{Kind: machine.Start})
 	s.loop()
-	return s.conclude(), nil
+	return s.common.conclude(), nil
 }
 
 // loop makes a step after each signal, change of the lease, and exit.
 func (s *supervisor) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for s.step(); !s.finished(); s.step() {
-		wait := min(s.wait(), s.guardNext-leaseclock.Now())
+	for s.step(); !s.common.finished(); s.step() {
+		wait := min(s.common.wait(), s.guardNext-leaseclock.Now())
 		if s.job.exited == nil {
 			wait = min(wait, jobPollInterval)
 		}
 		timer.Reset(wait)
 		select {
 		case <-timer.C:
-		case <-s.lost:
-		case <-s.stopping:
+		case <-s.common.lost:
+		case <-s.common.stopping:
 		case status := <-s.job.exited:
 			// Windows does not report whether a process was killed, so its descendants can never be
 			// assumed to be meant for the background.
 			s.job.exited = nil
 			s.observed = append(s.observed, exitEvent(machine.BySignal, status))
-		case sig := <-s.cfg.Signals:
+		case sig := <-s.common.cfg.Signals:
 			number, _ := sig.(syscall.Signal)
-			s.postSignal(machine.Signal, number)
+			s.common.postSignal(machine.Signal, number)
 		}
 	}
 }
 
 // step lets the machines take turns until the guard has nothing more to report.
 func (s *supervisor) step() {
-	for first := true; first || len(s.pending) > 0; first = false {
+	for first := true; first || len(s.common.pending) > 0; first = false {
 		var orders []machine.Event
-		for _, a := range s.decide() {
+		for _, a := range s.common.decide() {
 			switch a.Kind {
 			case machine.Send:
 				orders = append(orders, a.Event)
@@ -120,7 +120,7 @@ func (s *supervisor) stepGuard(events []machine.Event) {
 		case machine.KillAll:
 			s.job.kill()
 		case machine.Send:
-			s.post(a.Event)
+			s.common.post(a.Event)
 		default: // The Job Object is the dead man's switch, and nothing is ever suspended.
 		}
 	}

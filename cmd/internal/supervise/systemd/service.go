@@ -27,7 +27,7 @@ type state struct {
 
 // service decides what systemd learns about "dmutex lock" and its command. It performs no I/O.
 type service struct {
-	state
+	state state
 
 	watchdog      time.Duration // The timeout of the watchdog, or 0.
 	commandFeeds  bool          // The command has sent WATCHDOG=1.
@@ -37,10 +37,10 @@ type service struct {
 // status returns the notification that sets the text of "systemctl status".
 func (s *service) status() string {
 	text := "STATUS=leader"
-	if s.role == Standby {
+	if s.state.role == Standby {
 		text = "STATUS=standby"
 	}
-	if detail := cmp.Or(s.problem, s.commandStatus); detail != "" {
+	if detail := cmp.Or(s.state.problem, s.commandStatus); detail != "" {
 		return text + ": " + detail
 	}
 	return text
@@ -49,7 +49,7 @@ func (s *service) status() string {
 // feeds reports whether this process must feed the watchdog. It does so again while the command is
 // being stopped, because the stop timeout limits that time, and not the watchdog.
 func (s *service) feeds() bool {
-	commandsTurn := s.commandFeeds && s.role == Leader
+	commandsTurn := s.commandFeeds && s.state.role == Leader
 	return s.watchdog > 0 && !commandsTurn
 }
 
