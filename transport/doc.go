@@ -27,8 +27,8 @@
 // A client without work backs off for longer, and dials at once when it gets work ([TCP.SetIdle]).
 //
 // A [Port] limits members and clients separately, both during and after the handshake
-// (port_admission.go). If it has no room for a peer, it replies that it is busy. A Port can wait for an
-// address that the machine does not have yet, and the transport dials nobody until then.
+// (port_admission.go). If it has no room for a peer, it replies that it is busy. A Port can wait
+// for an address that the machine does not have yet, and the transport dials nobody until then.
 //
 // # Wire format
 //

@@ -297,8 +297,8 @@ func stopped(t testing.TB, pid int) bool {
 	return err == nil && strings.Contains(string(text), "State:\tT")
 }
 
-// startMembers starts the agents of a cluster, by default with testTTL. They log in JSON, and may not
-// be ready yet.
+// startMembers starts the agents of a cluster, by default with testTTL. They log in JSON, and may
+// not be ready yet.
 func startMembers(t testing.TB, cfg fleet.Config) *fleet.Fleet {
 	t.Helper()
 	cfg.TTL = cmp.Or(cfg.TTL, testTTL)
@@ -329,8 +329,8 @@ func kill(t testing.TB, f *fleet.Fleet, names ...string) {
 	}
 }
 
-// startFounder is like startAgent, for the only running member of a new cluster with these peers. It
-// runs "dmutex init" in the background.
+// startFounder is like startAgent, for the only running member of a new cluster with these peers.
+// It runs "dmutex init" in the background.
 func startFounder(t testing.TB, peers string, args ...string) (*process, string) {
 	t.Helper()
 	p, api := startAgent(t, append([]string{"--peers", peers, "--state", t.TempDir()}, args...)...)

@@ -108,8 +108,8 @@ func matchHost(callers []status.Caller, name string) string {
 	return similar[0]
 }
 
-// request asks one holder to step down. It is not an error if the lease has ended, because a holder may
-// step down before its confirmation arrives.
+// request asks one holder to step down. It is not an error if the lease has ended, because a holder
+// may step down before its confirmation arrives.
 func (d *stepDown) request(ctx context.Context, holder *status.Holder) error {
 	err := d.client.RequestStepDown(ctx, d.opts.name, holder.LeaseID, d.opts.who, d.opts.to)
 	switch code := status.CodeOf(err); {

@@ -99,8 +99,8 @@ func needsElection(t *testing.T, programs ...string) {
 	}
 }
 
-// startLeaderHosts starts the agents of docs/recipes/LEADER.md on h1, h2 and h3. It also creates the
-// host of the load balancer.
+// startLeaderHosts starts the agents of docs/recipes/LEADER.md on h1, h2 and h3. It also creates
+// the host of the load balancer.
 func startLeaderHosts(t testing.TB, unit leaderUnit) (c *cluster) {
 	t.Helper()
 	members := []string{h1, h2, h3}
@@ -131,8 +131,8 @@ func startLeaderHosts(t testing.TB, unit leaderUnit) (c *cluster) {
 	return c
 }
 
-// startElection starts the candidates on a cluster from startLeaderHosts. It returns when the service
-// on h1 listens, and h2 and h3 wait in that order.
+// startElection starts the candidates on a cluster from startLeaderHosts. It returns when the
+// service on h1 listens, and h2 and h3 wait in that order.
 func startElection(c *cluster, unit leaderUnit) *election {
 	c.t.Helper()
 	e := &election{

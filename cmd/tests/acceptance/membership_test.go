@@ -14,8 +14,8 @@ import (
 // applyFunc gives new peers to a running agent.
 type applyFunc func(c *cluster, list []string, name string)
 
-// alone is like check, but does not run in parallel. A busy cluster would otherwise measure how long
-// it waits for a processor.
+// alone is like check, but does not run in parallel. A busy cluster would otherwise measure how
+// long it waits for a processor.
 func alone(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	needsHosts(t)
@@ -30,8 +30,8 @@ func bothWays(t *testing.T, f func(t testing.TB, apply applyFunc)) {
 	}
 }
 
-// startBusy starts a cluster of distant hosts. Each agent holds one lock and keeps acquiring others.
-// One agent is a client, which keeps its first peers and its lock until the test ends.
+// startBusy starts a cluster of distant hosts. Each agent holds one lock and keeps acquiring
+// others. One agent is a client, which keeps its first peers and its lock until the test ends.
 func startBusy(t testing.TB, list []string) *cluster {
 	t.Helper()
 	return startConfiguredHosts(t, hostOptions{members: list, ttl: ttl, roundTrip: *roundTrip}).keepBusy(list)

@@ -80,8 +80,8 @@ func (o *healthOptions) check(flags *pflag.FlagSet, command []string) error {
 	return nil
 }
 
-// whileRunning implements [runner.Config.WhileRunning]. It reports the role to systemd, and stops a command that
-// is unhealthy. env is the environment of the command.
+// whileRunning implements [runner.Config.WhileRunning]. It reports the role to systemd, and stops a
+// command that is unhealthy. env is the environment of the command.
 func (r *invocation) whileRunning(ctx context.Context, leases *leaseSet, env []string) {
 	r.service.SetRole(systemd.Leader)
 	defer r.service.SetRole(systemd.Stopping)

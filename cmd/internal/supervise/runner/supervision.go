@@ -10,8 +10,8 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-// supervision is the part of Run that is common to all platforms. It passes the state of the lease to the
-// supervisor's state machine, and derives the result.
+// supervision is the part of Run that is common to all platforms. It passes the state of the lease
+// to the supervisor's state machine, and derives the result.
 type supervision struct {
 	cfg          *Config
 	machine      machine.Supervisor
