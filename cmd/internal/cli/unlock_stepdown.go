@@ -166,7 +166,8 @@ func (d *stepDown) await(ctx context.Context, deadline time.Time) error {
 func (d *stepDown) checkComplete(lock *status.Lock) error {
 	if i := slices.IndexFunc(lock.Holders, d.wasAsked); i >= 0 {
 		return exit.Busyf("%s still holds %s after %v. The request stays in effect: "+
-			`wait longer, or end the lease with "dmutex unlock --force"`, lock.Holders[i].Host, d.opts.name, d.opts.wait)
+			`wait longer, or end the lease with "dmutex unlock --force"`,
+			lock.Holders[i].Host, d.opts.name, d.opts.wait)
 	}
 	hasNewHolder := slices.ContainsFunc(lock.Holders, func(holder status.Holder) bool { return holder.Holds })
 	hasCallers := len(lock.Holders) > 0 || lock.Waiting > 0

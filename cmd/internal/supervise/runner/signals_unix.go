@@ -16,7 +16,9 @@ import (
 // is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
 func Signals() (signals chan os.Signal, stop func()) {
 	signals = make(chan os.Signal, 16)
-	caught := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2}
+	caught := []os.Signal{
+		unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGABRT, unix.SIGUSR1, unix.SIGUSR2,
+	}
 	for _, sig := range caught {
 		if !signal.Ignored(sig) {
 			signal.Notify(signals, sig)
