@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/node/lab/internal/sim"
 )
 
-var update = flag.Bool("update", false, "write the golden diagram anew")
+var update = flag.Bool("update", false, "write the golden diagram and the transcripts anew")
 
 const ms = node.Millisecond
 
@@ -93,7 +93,12 @@ func TestGoldenDiagram(t *testing.T) {
 	o := small()
 	c := collect(o, window{from: 7900 * ms, to: 12 * node.Second, rows: 90, lock: "lock0"})
 	got := strings.Join(draw(o.Names(), c.rows, style{ascii: true, width: 110}), "\n") + "\n"
-	path := filepath.Join("testdata", "diagram.txt")
+	wantGolden(t, filepath.Join("testdata", "diagram.txt"), got)
+}
+
+// wantGolden compares a drawing with a file, which the flag -update writes first.
+func wantGolden(t *testing.T, path, got string) {
+	t.Helper()
 	if *update {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
@@ -104,7 +109,7 @@ func TestGoldenDiagram(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got != string(want) {
-		t.Errorf("the diagram differs from %s; if the new one is right, run the test with -update. Got:\n%s", path, got)
+		t.Errorf("the drawing differs from %s; if the new one is right, run the test with -update. Got:\n%s", path, got)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/internal/sim"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // scenarioFlags holds the flags of the scenario command.
@@ -24,6 +25,9 @@ type scenarioFlags struct {
 	restart, crash string
 	downtime       time.Duration
 }
+
+// transcriptWidth is the width of a transcript, in columns.
+const transcriptWidth = 125
 
 // ownMutant is the value of --mutant without a name.
 const ownMutant = "own"
@@ -87,6 +91,10 @@ func (f *scenarioFlags) play(out io.Writer, name string) error {
 	}
 	run := sim.Run(o, 0)
 	fmt.Fprintf(out, "%s: %s\n", sc.Name, sc.Shows)
+	if script := sc.Script(); script != nil {
+		f.width = transcriptWidth
+		fmt.Fprintf(out, "\n%s\nScript:\n    %s\n\n", drawTree(&o), strings.Join(script, "\n    "))
+	}
 	f.show(out, run)
 	switch {
 	case run.Violation == nil:
@@ -136,4 +144,26 @@ func (f *scenarioFlags) insertion(sc *sim.Scenario) (sim.Insertion, error) {
 		return sim.Insertion{}, errors.New("--downtime must not be negative")
 	}
 	return sim.Insertion{Node: name, Step: step, Crash: f.crash != "", Downtime: node.Duration(f.downtime)}, nil
+}
+
+// drawTree draws the quorum tree of a scenario's lock, with each member below its parent.
+func drawTree(o *sim.Options) string {
+	tree, err := quorum.New(o.Members, 0)
+	if err != nil {
+		return err.Error()
+	}
+	text := fmt.Sprintf("The tree of the lock %s:\n", o.LockNames()[0])
+	var draw func(member int, indent, branch string)
+	draw = func(member int, indent, branch string) {
+		if member < 0 {
+			return
+		}
+		text += indent + branch + o.Names()[member] + "\n"
+		indent += strings.NewReplacer("|--", "|  ", "`--", "   ").Replace(branch)
+		left, right := tree.Children(member)
+		draw(left, indent, "|-- ")
+		draw(right, indent, "`-- ")
+	}
+	draw(tree.Root(), "    ", "")
+	return text
 }

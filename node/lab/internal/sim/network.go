@@ -19,6 +19,7 @@ type network struct {
 	paxosUntil moment                   // When the last message of Paxos that is in flight arrives.
 	lateUntil  moment                   // When the last late message arrives.
 	loses      func(*node.Message) bool // Selects the messages that a scenario loses. It may be nil.
+	delays     []scriptedDelay
 }
 
 func newNetwork(o Options) *network {
@@ -123,6 +124,11 @@ func (s *sim) deliverLater(from, to *process, m *node.Message) {
 		s.net.lateUntil = max(s.net.lateUntil, s.now.add(delay))
 	}
 	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])
+	for _, d := range s.net.delays {
+		if d.from <= s.now && s.now < d.to && d.selects(m) {
+			at = max(at, d.to)
+		}
+	}
 	if m.Membership != nil && !routine(m) {
 		s.net.paxosUntil = max(s.net.paxosUntil, at)
 	}
@@ -181,4 +187,10 @@ func (s *sim) refuse(from, to *process) {
 			from.core.Hint(now, node.Hint{Kind: node.HintRefused, Peer: to.name})
 		})
 	})
+}
+
+// scriptedDelay holds back the selected messages of an interval until its end.
+type scriptedDelay struct {
+	from, to moment
+	selects  func(*node.Message) bool
 }

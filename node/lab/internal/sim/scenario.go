@@ -1,13 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
 
-// Scenario is a scripted run without randomness. It has either a standalone node, or two clients
-// and one, three or five members. The clocks are exact, and the lease TTL is one second. A message
+// Scenario is a scripted run without randomness. It has either a standalone node, or a few clients
+// and members. The clocks are exact, and the lease TTL is one second. A message
 // takes one millisecond, and a write takes at most as long. All checkers apply.
 type Scenario struct {
 	Name  string
@@ -18,8 +19,8 @@ type Scenario struct {
 	length     node.Duration // The length in lease TTLs.
 	spares     int           // The number of spare hosts, which are switched off at first.
 	fixed      bool          // The members have a fixed list instead of state directories.
-	five       bool          // The cluster has five members instead of three.
-	alone      bool          // The cluster has one member instead of three.
+	members    int           // The number of members, if it is not three.
+	clients    int           // The number of clients, if it is not two.
 	standalone bool          // The only member is a standalone node, so there are no clients.
 	membership bool          // The scenario is long, and it concerns the members or the values.
 	values     bool          // The scenario is one of valueScenarios.
@@ -29,10 +30,10 @@ type Scenario struct {
 	plays      func(*script)
 }
 
-// Scenarios returns all scenarios. The first ones demonstrate normal operation.
+// Scenarios returns all scenarios. The first ones teach the algorithm.
 func Scenarios() []Scenario {
-	return slices.Concat(safetyScenarios(), livenessScenarios(), membershipScenarios(), restartScenarios(),
-		speedScenarios(), valueScenarios(), kindScenarios(), earlyTokenScenarios())
+	return slices.Concat(Transcripts(), safetyScenarios(), livenessScenarios(), membershipScenarios(),
+		restartScenarios(), speedScenarios(), valueScenarios(), kindScenarios(), earlyTokenScenarios())
 }
 
 // safetyScenarios returns the basic scenarios in which only one node may hold the lock.
@@ -51,11 +52,11 @@ func safetyScenarios() []Scenario {
 			plays:  holderIsPartitioned,
 		},
 		{
-			Name:   "majority",
-			Shows:  "no tree quorum of five members is connected; a majority grants the lock until the partition ends",
-			length: 3,
-			five:   true,
-			plays:  majorityTakesOver,
+			Name:    "majority",
+			Shows:   "no tree quorum of five members is connected; a majority grants the lock until the partition ends",
+			length:  3,
+			members: 5,
+			plays:   majorityTakesOver,
 		},
 		{
 			Name:   "token",
@@ -143,8 +144,8 @@ func (sc *Scenario) Mutant() string { return sc.mutant }
 func (sc *Scenario) Options(mutated bool) Options {
 	o := Options{
 		Seed:        1,
-		Members:     3,
-		Clients:     2,
+		Members:     cmp.Or(sc.members, 3),
+		Clients:     cmp.Or(sc.clients, 2),
 		Directories: !sc.fixed,
 		Locks:       max(1, sc.locks),
 		TTL:         node.Second,
@@ -159,12 +160,7 @@ func (sc *Scenario) Options(mutated bool) Options {
 	if sc.watched {
 		o.Kinds.Watchers = 1
 	}
-	switch {
-	case sc.five:
-		o.Members = 5
-	case sc.alone:
-		o.Members = 1
-	case sc.standalone:
+	if sc.standalone {
 		o.Members = 1
 		o.Clients = 0
 	}
@@ -200,7 +196,8 @@ type script struct {
 	*sim
 	made [scenarioNodes]*call // The latest call of each node.
 	// The calls that wait for their node to come back from a restart, in the order of the script.
-	postponed [scenarioNodes][]func()
+	postponed   [scenarioNodes][]func()
+	description []scriptLine // The actions in words.
 }
 
 // ScenarioStart is the time by which the cluster has fully started.
@@ -229,7 +226,12 @@ func (s *sim) perform(sc *Scenario) {
 
 // at schedules f.
 func (s *script) at(when node.Duration, f func()) {
-	s.events.put(event{at: moment(ScenarioStart).add(when * s.opt.TTL / 1000), kind: eventDo, do: f})
+	s.events.put(event{at: s.moment(when), kind: eventDo, do: f})
+}
+
+// moment converts a time of the script to a time of the run.
+func (s *script) moment(when node.Duration) moment {
+	return moment(ScenarioStart).add(when * s.opt.TTL / 1000)
 }
 
 // expect schedules a check of the scenario's outcome. An inserted restart may change the outcome,
@@ -270,6 +272,7 @@ func (s *script) makeCalls(who int) {
 func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
 
 func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
+	s.describe(when, "%s calls Lock", s.name(who))
 	s.call(when, who, func() { s.callers.ask(s.newCall(who, s.lockNames[0]), opt) })
 }
 
@@ -287,6 +290,7 @@ func (s *script) newCall(who int, lock string) *call {
 // unlock ends the lease of a node's latest call. If an inserted restart has delayed that lease, the
 // caller unlocks soon after it acquires the lock, so that the other callers still get their turn.
 func (s *script) unlock(when node.Duration, who int) {
+	s.describe(when, "%s calls Unlock", s.name(who))
 	s.call(when, who, func() {
 		c := s.made[who]
 		c.scripted = c.holds || !s.inserted()
@@ -306,6 +310,7 @@ func (s *script) holds(when node.Duration, who int) {
 // token requests the fencing token of a node's latest call. If an inserted restart has delayed the
 // lease, the caller requests the token before it unlocks.
 func (s *script) token(when node.Duration, who int) {
+	s.describe(when, "%s asks for its fencing token", s.name(who))
 	s.call(when, who, func() {
 		c := s.made[who]
 		c.wantsToken = !c.holds && s.inserted()
@@ -326,6 +331,7 @@ func (s *script) partition(from, to node.Duration, a, b int, both bool) {
 
 // split partitions some nodes from all others for an interval.
 func (s *script) split(from, to node.Duration, who ...int) {
+	s.describe(from, "until %s, %s is partitioned from all other nodes", s.seconds(to), s.name(who...))
 	s.at(from, func() {
 		var side []*process
 		for _, i := range who {
@@ -337,6 +343,7 @@ func (s *script) split(from, to node.Duration, who ...int) {
 
 // restart crashes and restarts a process, and sets its wall clock back.
 func (s *script) restart(when node.Duration, who int, back node.Duration) {
+	s.describe(when, "%s crashes, and starts again at once", s.name(who))
 	s.at(when, func() {
 		p := s.procs[who]
 		s.stop(p, "CRASHES")

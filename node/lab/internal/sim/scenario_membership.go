@@ -103,14 +103,14 @@ func carelessScenarios() []Scenario {
 func foundingScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:   "grow",
-			Shows:  "one member grows to three, but the new hosts cannot reach it; they wait",
-			mutant: "FoundedByMajority",
-			kind:   "configurations",
-			length: 9,
-			alone:  true,
-			spares: 2,
-			plays:  growsWhileUnreachable,
+			Name:    "grow",
+			Shows:   "one member grows to three, but the new hosts cannot reach it; they wait",
+			mutant:  "FoundedByMajority",
+			kind:    "configurations",
+			length:  9,
+			members: 1,
+			spares:  2,
+			plays:   growsWhileUnreachable,
 		},
 		{
 			Name:   "unaware",

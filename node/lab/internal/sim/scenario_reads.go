@@ -25,12 +25,12 @@ func earlyReadScenarios() []Scenario {
 			plays:  promiserGrantsWaiter,
 		},
 		{
-			Name:   "treeless-read",
-			Shows:  "a majority promises an early ballot while a tree quorum's holder writes; the waiter reads again",
-			mutant: "AnyPromisesSuffice",
-			length: 1,
-			five:   true,
-			plays:  majorityPromisesEarly,
+			Name:    "treeless-read",
+			Shows:   "a majority promises an early ballot while a tree quorum's holder writes; the waiter reads again",
+			mutant:  "AnyPromisesSuffice",
+			length:  1,
+			members: 5,
+			plays:   majorityPromisesEarly,
 		},
 	}
 }

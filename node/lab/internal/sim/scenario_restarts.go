@@ -15,13 +15,13 @@ func restartScenarios() []Scenario {
 func resumeScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:   "upgrade",
-			Shows:  "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
-			length: 3,
-			mutant: "NotDrained",
-			kind:   "driver",
-			five:   true,
-			plays:  allUpgraded,
+			Name:    "upgrade",
+			Shows:   "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
+			length:  3,
+			mutant:  "NotDrained",
+			kind:    "driver",
+			members: 5,
+			plays:   allUpgraded,
 		},
 		{
 			Name:   "place",

@@ -57,7 +57,8 @@ type sim struct {
 
 	stats     Stats
 	hash      uint64
-	tracing   bool // Trace lines are recorded, or a watcher is attached.
+	tracing   bool   // Trace lines are recorded, or a watcher is attached.
+	spotlight string // The node whose KeepAlives a drawing shows, or empty.
 	keepLines int
 	lines     []string
 	see       func(Mark, []Lane) // The function passed to Watch, or nil.

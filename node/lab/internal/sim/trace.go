@@ -76,6 +76,13 @@ func routine(m *node.Message) bool {
 	return body.Kind == membership.Hello || body.Kind == membership.HelloReply
 }
 
+// isMinor reports whether a drawing usually omits a message.
+func (s *sim) isMinor(m *node.Message) bool {
+	keepAlive := m.Type == node.MsgKeepAlive && m.From == s.spotlight
+	reply := m.Type == node.MsgKeepAliveAck && m.To == s.spotlight
+	return routine(m) && !keepAlive && !reply
+}
+
 func (s *sim) traceSent(from *process, m *node.Message) {
 	if s.tracing && !IsHeartbeat(m.Type) {
 		s.keepLine(fmt.Sprintf("%s -> %s %s", from.name, m.To, describe(m)))
@@ -96,7 +103,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 		Message: m,
 		Lock:    m.Lock,
 		Age:     s.now.sub(sent),
-		Minor:   routine(m),
+		Minor:   s.isMinor(m),
 	})
 }
 
@@ -110,7 +117,7 @@ func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 			Message: m,
 			Lock:    m.Lock,
 			Text:    where,
-			Minor:   routine(m),
+			Minor:   s.isMinor(m),
 		})
 	}
 }
