@@ -31,6 +31,22 @@ func TestRelativeLinksResolve(t *testing.T) {
 	}
 }
 
+// ARCHITECTURE.md leads from the algorithm to the code, with links such as `member.grant`.
+func TestLinkedMethodsExist(t *testing.T) {
+	dir := filepath.Join(root, "docs/internals")
+	page, err := os.ReadFile(filepath.Join(dir, "ARCHITECTURE.md"))
+	links := regexp.MustCompile("\\[`(\\w+)\\.(\\w+)`]\\((.*?\\.go)\\)").FindAllStringSubmatch(string(page), -1)
+	if err != nil || len(links) < 10 {
+		t.Fatalf("only %d links to methods were found: %v", len(links), err)
+	}
+	for _, link := range links {
+		source, _ := os.ReadFile(filepath.Join(dir, link[3])) // A missing file has no method either.
+		if !strings.Contains(string(source), link[1]+") "+link[2]+"(") {
+			t.Errorf("ARCHITECTURE.md links to %s, but that file does not declare the method", link[0])
+		}
+	}
+}
+
 // Messages, alerts, comments and scripts name files and packages by their path from the root, or by
 // a URL that ends with that path.
 func TestPathsIntoTheRepositoryResolve(t *testing.T) {

@@ -85,7 +85,8 @@ func (s *script) drop(from, to node.Duration, t node.MessageType, sender int, re
 
 // delay holds back the messages of one type from a node to some others until the end of an interval.
 func (s *script) delay(from, to node.Duration, t node.MessageType, sender int, receivers ...int) {
-	s.describe(from, "each %v from %s to %s is delayed until %s", t, s.name(sender), s.name(receivers...), s.seconds(to))
+	s.describe(from, "each %v from %s to %s is delayed until %s",
+		t, s.name(sender), s.name(receivers...), s.seconds(to))
 	selects := s.between(t, sender, receivers)
 	s.net.delays = append(s.net.delays, scriptedDelay{s.moment(from), s.moment(to), selects})
 }
