@@ -6,21 +6,21 @@ const shortTTL = ttl / 10
 
 // In these attacks, the request of x has its own TTL.
 var ownTTLAttacks = []attack{
-	{"R72: a grant times out only after a silence of its own TTL", 3, twoHolders, func(c *cluster) {
+	{"R72: a grant times out only after a silence of its own TTL", 3, twoHolders, func(c *model) {
 		holdBriefly(c)
 		c.TimeOut(c.evidence[x][1].Grant)
 		c.acquire(y, 1, 2)
 	}},
-	{"R72: a grant is valid for its own TTL from the echo that has extended it", 3, twoHolders, func(c *cluster) {
+	{"R72: a grant is valid for its own TTL from the echo that has extended it", 3, twoHolders, func(c *model) {
 		overtakeGrant(c)
 		c.begin(x, c.shortLease(x, 0, 1))
 	}},
-	{"R72: a grant that has expired is not extended", 3, twoHolders, func(c *cluster) {
+	{"R72: a grant that has expired is not extended", 3, twoHolders, func(c *model) {
 		overtakeGrant(c)
 		c.extend(x, 1)
 		c.begin(x, c.shortLease(x, 0, 1))
 	}},
-	{"R72: only a reply of the same process extends a grant", 3, twoHolders, func(c *cluster) {
+	{"R72: only a reply of the same process extends a grant", 3, twoHolders, func(c *model) {
 		c.ownTTL[x] = shortTTL
 		c.give(x, VoteTree, 1)
 		c.Wait(shortTTL - 1)
@@ -31,7 +31,7 @@ var ownTTLAttacks = []attack{
 		c.acquire(y, 1, 2)
 		c.begin(x, c.shortLease(x, 0, 1))
 	}},
-	{"R72: a grant that has timed out is not repeated", 3, twoHolders, func(c *cluster) {
+	{"R72: a grant that has timed out is not repeated", 3, twoHolders, func(c *model) {
 		c.ownTTL[x] = shortTTL
 		c.give(x, VoteTree, 1)
 		c.Wait(shortTTL)
@@ -46,12 +46,12 @@ var ownTTLAttacks = []attack{
 
 // In these attacks, member 1 restarts while its grants and votes are valid.
 var restartAttacks = []attack{
-	{"R13: during its startup wait, a member grants only what was reclaimed from it", 3, twoHolders, func(c *cluster) {
+	{"R13: during its startup wait, a member grants only what was reclaimed from it", 3, twoHolders, func(c *model) {
 		c.acquire(x, 0, 1)
 		c.Start(Process{1, 2}, c.now)
 		c.acquireWithoutVotes(y, 1, 2)
 	}},
-	{"R13: a requester reclaims only a grant that is still valid", 3, twoHolders, func(c *cluster) {
+	{"R13: a requester reclaims only a grant that is still valid", 3, twoHolders, func(c *model) {
 		c.give(y, VoteTree, 1)
 		c.Wait(ttl)
 		c.EndSession(c.link(1, y), 1)
@@ -60,7 +60,7 @@ var restartAttacks = []attack{
 		c.reclaim(y, Process{1, 2})
 		c.acquireWithoutVotes(y, 1, 2)
 	}},
-	{"R13: a requester reclaims a grant only from a process that has started", 3, twoHolders, func(c *cluster) {
+	{"R13: a requester reclaims a grant only from a process that has started", 3, twoHolders, func(c *model) {
 		c.give(y, VoteTree, 1)
 		c.reclaim(y, Process{1, 2})
 		c.Wait(ttl)
@@ -69,7 +69,7 @@ var restartAttacks = []attack{
 		c.Start(Process{1, 2}, c.now)
 		c.acquireWithoutVotes(y, 1, 2)
 	}},
-	{"R47: only a member's current process grants", 3, twoHolders, func(c *cluster) {
+	{"R47: only a member's current process grants", 3, twoHolders, func(c *model) {
 		early := Grant{Link{Process{1, 2}, y.Requester}, Exclusive, 0, 1, 1, 0}
 		c.Give(early)
 		c.acquire(x, 0, 1)
@@ -79,26 +79,26 @@ var restartAttacks = []attack{
 		c.give(y, NoVote, 2)
 		c.begin(y, c.leaseOn(y, of(1, 2), of(1, 2)))
 	}},
-	{"R13: a requester reclaims only a vote for the majority that is still valid", 7, twoHolders, func(c *cluster) {
+	{"R13: a requester reclaims only a vote for the majority that is still valid", 7, twoHolders, func(c *model) {
 		holdBeforeTheRestart(c)
 		c.ReclaimVote(Process{2, 2}, c.leaseOn(x, 0, 0))
 		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
 	}},
-	{"R13: a requester reclaims a vote only from a process that has started", 7, twoHolders, func(c *cluster) {
+	{"R13: a requester reclaims a vote only from a process that has started", 7, twoHolders, func(c *model) {
 		c.answer(y, VoteMajority, 2)
 		c.ReclaimVote(Process{2, 2}, c.leaseOn(y, 0, 0))
 		c.Wait(ttl)
 		holdBeforeTheRestart(c)
 		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
 	}},
-	{"R13: during its startup wait, a member casts only a vote that was reclaimed from it", 7, twoHolders, func(c *cluster) {
+	{"R13: during its startup wait, a member casts only a vote that was reclaimed from it", 7, twoHolders, func(c *model) {
 		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
 		c.Start(Process{2, 2}, c.now)
 		c.give(x, VoteTree, 0, 1, 3)
 		c.answer(x, VoteTree, 2)
 		c.begin(x, c.leaseOn(x, of(0, 1, 3), of(0, 1, 2, 3)))
 	}},
-	{"R13: a member renews under no later version during its startup wait", 5, twoHolders, func(c *cluster) {
+	{"R13: a member renews under no later version during its startup wait", 5, twoHolders, func(c *model) {
 		c.give(y, VoteTree, 0)
 		holdByVote(c)
 		c.choose(of(0, 1, 2, 3), c.promise(0, 1, 2))
@@ -113,7 +113,7 @@ var restartAttacks = []attack{
 
 // holdBeforeTheRestart lets x hold the lock with the vote of member 2, which then restarts. The
 // successor may grant to y, because y has reclaimed the grant of the predecessor.
-func holdBeforeTheRestart(c *cluster) {
+func holdBeforeTheRestart(c *model) {
 	c.give(y, VoteTree, 2)
 	c.give(x, VoteTree, 0, 1, 3)
 	c.answer(x, VoteTree, 2)
@@ -123,30 +123,30 @@ func holdBeforeTheRestart(c *cluster) {
 }
 
 // shortLease returns a lease on the grants of the members that lasts for half of shortTTL.
-func (c *cluster) shortLease(r Owner, members ...Member) Lease {
+func (c *model) shortLease(r Owner, members ...Member) Lease {
 	l := c.leaseOn(r, of(members...), of(members...))
 	l.Deadline = c.now + shortTTL/2
 	return l
 }
 
 // extend extends the requester's grants with the latest replies of the members.
-func (c *cluster) extend(r Owner, members ...Member) {
+func (c *model) extend(r Owner, members ...Member) {
 	for _, m := range members {
 		c.Extend(c.evidence[r][m].Grant, c.evidence[r][m].Renewal)
 	}
 }
 
 // reclaim asks a process for the grant that the requester has from the same member.
-func (c *cluster) reclaim(r Owner, p Process) { c.Reclaim(p, r, c.leaseOn(r, 0, 0)) }
+func (c *model) reclaim(r Owner, p Process) { c.Reclaim(p, r, c.leaseOn(r, 0, 0)) }
 
 // acquireWithoutVotes is like acquire, for members that may not vote.
-func (c *cluster) acquireWithoutVotes(r Owner, members ...Member) {
+func (c *model) acquireWithoutVotes(r Owner, members ...Member) {
 	c.give(r, NoVote, members...)
 	c.begin(r, c.leaseOn(r, of(members...), of(members...)))
 }
 
 // holdBriefly lets x hold the lock with its own TTL.
-func holdBriefly(c *cluster) {
+func holdBriefly(c *model) {
 	c.ownTTL[x] = shortTTL
 	c.give(x, VoteTree, 0, 1)
 	c.begin(x, c.shortLease(x, 0, 1))
@@ -154,7 +154,7 @@ func holdBriefly(c *cluster) {
 
 // overtakeGrant delays the grant of member 1 to x until it has timed out and y holds the lock. A
 // later reply of the same session reaches x first.
-func overtakeGrant(c *cluster) {
+func overtakeGrant(c *model) {
 	c.ownTTL[x] = shortTTL
 	c.give(x, VoteTree, 1)
 	c.Wait(shortTTL)
@@ -165,7 +165,7 @@ func overtakeGrant(c *cluster) {
 }
 
 func TestLeaseWithItsOwnTTLIsRenewedAndTimesOut(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newModel(t, 3)
 	holdBriefly(c)
 	for range 8 {
 		c.Wait(shortTTL / 4)
@@ -182,7 +182,7 @@ func TestLeaseWithItsOwnTTLIsRenewedAndTimesOut(t *testing.T) {
 }
 
 func TestLeaseOutlastsTwoRestartsInARow(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newModel(t, 3)
 	c.acquire(x, 0, 1)
 	for _, p := range []Process{{1, 2}, {1, 3}} {
 		c.Wait(voteTTL / 2)
@@ -198,7 +198,7 @@ func TestLeaseOutlastsTwoRestartsInARow(t *testing.T) {
 }
 
 func TestVoteForTheMajorityLastsAsLongAsAGrant(t *testing.T) {
-	c := newCluster(t, 5)
+	c := newModel(t, 5)
 	c.give(x, VoteMajority, 0, 1, 2)
 	l := c.leaseOn(x, 0, of(0, 1, 2))
 	l.Deadline = c.now + ttl

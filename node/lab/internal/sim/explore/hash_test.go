@@ -36,7 +36,7 @@ func newHasher() *hasher {
 }
 
 // world returns the hash of a world.
-func (h *hasher) world(w *world) uint64 {
+func (h *hasher) world(w *cluster) uint64 {
 	h.now, h.times, h.live = w.now, w.times, false
 	for i := range w.places {
 		h.live = h.live || w.places[i].left > 0

@@ -13,7 +13,7 @@ import (
 )
 
 // futures returns the hashes of all states that are reachable within depth steps.
-func (s *search) futures(w *world, depth int) map[uint64]int {
+func (s *search) futures(w *cluster, depth int) map[uint64]int {
 	all := map[uint64]int{}
 	for _, c := range w.choices() {
 		v := w.fork()
@@ -28,7 +28,7 @@ func (s *search) futures(w *world, depth int) map[uint64]int {
 	return all
 }
 
-func (w *world) after(p Path) *world {
+func (w *cluster) after(p Path) *cluster {
 	v := w.fork()
 	for _, i := range p {
 		v.do(v.choices()[i])
@@ -109,7 +109,7 @@ func TestCloneSharesNothing(t *testing.T) {
 	}
 }
 
-func checkClones(t *testing.T, w *world) {
+func checkClones(t *testing.T, w *cluster) {
 	t.Helper()
 	for step := range 40 {
 		cs := w.choices()

@@ -13,13 +13,13 @@ type step struct {
 
 // search is one run of Search.
 type search struct {
-	first  *world
+	first  *cluster
 	hash   *hasher
 	seen   map[uint64]uint32 // The index of the step for each hash.
 	steps  []step
 	result Result
 	last   Path     // The path to the most recently expanded state.
-	worlds []*world // The worlds on that path, most of which the next path shares.
+	worlds []*cluster // The worlds on that path, most of which the next path shares.
 	// merged is called for every state that is reached again. TestHashIsHonest uses it.
 	merged func(a, b Path)
 }
@@ -95,7 +95,7 @@ func (s *search) expand(at uint32, next []uint32) []uint32 {
 }
 
 // follow returns the world that the choices lead to.
-func (s *search) follow(p Path) *world {
+func (s *search) follow(p Path) *cluster {
 	k := 0
 	for k < len(p) && k < len(s.last) && p[k] == s.last[k] {
 		k++
@@ -117,7 +117,7 @@ func (s *search) follow(p Path) *world {
 	return s.worlds[len(p)-1]
 }
 
-func (s *search) fail(w *world, p Path) {
+func (s *search) fail(w *cluster, p Path) {
 	s.result.Violation, s.result.Path = w.violation, slices.Clone(p)
 }
 

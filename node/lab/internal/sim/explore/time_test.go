@@ -39,7 +39,7 @@ type choice struct {
 
 // choices returns everything that can happen next. The order is deterministic, so that a path can
 // be replayed.
-func (w *world) choices() []choice {
+func (w *cluster) choices() []choice {
 	cs := w.messageChoices(make([]choice, 0, 16))
 	for i := range w.nodes {
 		switch p := &w.places[i]; {
@@ -85,7 +85,7 @@ func (w *world) choices() []choice {
 	return cs
 }
 
-func (w *world) messageChoices(cs []choice) []choice {
+func (w *cluster) messageChoices(cs []choice) []choice {
 	for i, m := range w.flight {
 		if slices.ContainsFunc(w.flight[:i], func(o *node.Message) bool { return *o == *m }) {
 			continue
@@ -102,7 +102,7 @@ func (w *world) messageChoices(cs []choice) []choice {
 }
 
 // do applies a choice.
-func (w *world) do(c choice) {
+func (w *cluster) do(c choice) {
 	if w.log != nil {
 		w.tell("%v  %s", moment(w.now), w.name(c))
 	}
@@ -151,12 +151,12 @@ func (w *world) do(c choice) {
 	w.settle()
 }
 
-func (w *world) takeOut(m *node.Message) {
+func (w *cluster) takeOut(m *node.Message) {
 	i := slices.Index(w.flight, m)
 	w.flight = slices.Delete(w.flight, i, i+1)
 }
 
-func (w *world) lock(i int) {
+func (w *cluster) lock(i int) {
 	p := &w.places[i]
 	w.calls++
 	p.left--
@@ -170,14 +170,14 @@ func (w *world) lock(i int) {
 	})
 }
 
-func (w *world) unlock(i int) {
+func (w *cluster) unlock(i int) {
 	p := &w.places[i]
 	p.want = idle
 	w.call(i, func(c *node.Core) { c.Unlock(w.now, p.call) })
 }
 
 // nextWake returns when the first node that is not paused is due.
-func (w *world) nextWake() node.Instant {
+func (w *cluster) nextWake() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
 		if i != w.asleep {
@@ -189,7 +189,7 @@ func (w *world) nextWake() node.Instant {
 
 // tick ticks all nodes that are not paused, which a driver may do at any time. The order does not
 // matter, because no message is delivered in between.
-func (w *world) tick() {
+func (w *cluster) tick() {
 	for i := range w.nodes {
 		if i != w.asleep {
 			w.call(i, func(c *node.Core) { c.Tick(w.now) })
@@ -198,7 +198,7 @@ func (w *world) tick() {
 }
 
 // runUntil advances the time with a perfect network.
-func (w *world) runUntil(end node.Instant) {
+func (w *cluster) runUntil(end node.Instant) {
 	for w.violation == nil {
 		at := w.nextWake()
 		if at > end {
@@ -214,7 +214,7 @@ func (w *world) runUntil(end node.Instant) {
 // sleep pauses a node until a running member ends a session or its startup wait, or for 2T if no
 // member does. New messages between the other nodes arrive at once, and messages already in flight
 // stay in flight.
-func (w *world) sleep(who int, past bool) {
+func (w *cluster) sleep(who int, past bool) {
 	w.rush, w.asleep = true, who
 	defer func() { w.rush, w.asleep = false, -1 }()
 	for limit := w.now.Add(2 * ttl); w.violation == nil; {
@@ -235,7 +235,7 @@ func (w *world) sleep(who int, past bool) {
 	}
 }
 
-func (w *world) nextEnd() node.Instant {
+func (w *cluster) nextEnd() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
 		if i != w.asleep {
@@ -268,7 +268,7 @@ const endBound = 12 * ttl
 
 // checkLiveness ends all faults, delivers the messages in flight, and advances the time until every
 // waiter has acquired and released the lock.
-func (w *world) checkLiveness() *Violation {
+func (w *cluster) checkLiveness() *Violation {
 	w.tell("%v  faults end, time goes on", moment(w.now))
 	w.cut, w.rush, w.over = -1, true, true
 	w.prompt, w.flight = w.flight, nil
@@ -301,7 +301,7 @@ func (w *world) checkLiveness() *Violation {
 	return w.violation
 }
 
-func (w *world) stuck() string {
+func (w *cluster) stuck() string {
 	var who []string
 	for i := range w.nodes {
 		if w.places[i].want != idle {

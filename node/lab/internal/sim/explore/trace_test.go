@@ -40,7 +40,7 @@ func Report(sc Scenario, r *Result) string {
 }
 
 // name describes a choice.
-func (w *world) name(c choice) string {
+func (w *cluster) name(c choice) string {
 	who := "nobody"
 	if c.who >= 0 {
 		who = w.names[c.who]

@@ -54,9 +54,9 @@ type place struct {
 	sumLive bool
 }
 
-// world is one state of the search: the cores, the messages in flight, and the remaining faults.
+// cluster is one state of the search: the cores, the messages in flight, and the remaining faults.
 // Worlds share the parts that they have not changed.
-type world struct {
+type cluster struct {
 	sc     *Scenario
 	now    node.Instant
 	nodes  int // The number of members and clients.
@@ -89,8 +89,8 @@ func newCopier() *deepcopy.Copier {
 }
 
 // begin returns a cluster whose members have ended their startup wait and reported their votes.
-func begin(sc Scenario) *world {
-	w := &world{sc: &sc, copier: newCopier(), nodes: sc.Members + sc.Clients, now: startOfTime, left: sc, cut: -1, asleep: -1}
+func begin(sc Scenario) *cluster {
+	w := &cluster{sc: &sc, copier: newCopier(), nodes: sc.Members + sc.Clients, now: startOfTime, left: sc, cut: -1, asleep: -1}
 	for i := range w.nodes {
 		w.names[i] = string(rune('a' + i))
 	}
@@ -118,7 +118,7 @@ func begin(sc Scenario) *world {
 }
 
 // setFounding turns founding on or off at the members, if they have state directories.
-func (w *world) setFounding(founding bool) {
+func (w *cluster) setFounding(founding bool) {
 	for i := range w.sc.Members {
 		if w.sc.Directories {
 			w.call(i, func(c *node.Core) { c.SetFounding(w.now, founding) })
@@ -128,7 +128,7 @@ func (w *world) setFounding(founding bool) {
 
 // keepClientsAwake prevents a rest (R71) for two lease TTLs, by reloading the same peers. Otherwise
 // the KeepAlives of the waking clients would use up the depth of the search.
-func (w *world) keepClientsAwake() {
+func (w *cluster) keepClientsAwake() {
 	for i := w.sc.Members; i < w.nodes; i++ {
 		if !w.places[i].reloaded {
 			w.call(i, func(c *node.Core) { _ = c.SetPeers(w.now, w.names[:w.sc.Members], nil) })
@@ -137,7 +137,7 @@ func (w *world) keepClientsAwake() {
 	w.settle()
 }
 
-func (w *world) start(i int) {
+func (w *cluster) start(i int) {
 	p := &w.places[i]
 	p.life++
 	wall, start := wallStart+int64(w.now), 100+p.life
@@ -168,7 +168,7 @@ func (w *world) start(i int) {
 }
 
 // reload gives a member Next as its peers.
-func (w *world) reload(i int) {
+func (w *cluster) reload(i int) {
 	w.places[i].reloaded = true
 	w.call(i, func(c *node.Core) {
 		if err := c.SetPeers(w.now, w.sc.Next, nil); err != nil {
@@ -178,8 +178,8 @@ func (w *world) reload(i int) {
 }
 
 // fork returns a copy that shares the cores until they are called.
-func (w *world) fork() *world {
-	v := new(world)
+func (w *cluster) fork() *cluster {
+	v := new(cluster)
 	*v = *w
 	v.flight, v.times = slices.Clone(w.flight), slices.Clone(w.times)
 	for i := range v.places {
@@ -189,7 +189,7 @@ func (w *world) fork() *world {
 }
 
 // call calls a core and collects its output.
-func (w *world) call(i int, f func(c *node.Core)) {
+func (w *cluster) call(i int, f func(c *node.Core)) {
 	if w.violation != nil {
 		return
 	}
@@ -208,7 +208,7 @@ func (w *world) call(i int, f func(c *node.Core)) {
 	w.check()
 }
 
-func (w *world) collect(i int) {
+func (w *cluster) collect(i int) {
 	p := &w.places[i]
 	for again := true; again; {
 		again = false
@@ -237,7 +237,7 @@ func (w *world) collect(i int) {
 
 // renew updates the deadline of a lease. A lease whose deadline has passed must stay lost, even if
 // its holder was paused.
-func (w *world) renew(p *place, name string) {
+func (w *cluster) renew(p *place, name string) {
 	until, _ := p.core.Deadline(w.now, p.call)
 	if p.deadline <= w.now && until > w.now {
 		w.fail(Revived, "the deadline of %s, %v, had passed at %v, and is now %v",
@@ -247,7 +247,7 @@ func (w *world) renew(p *place, name string) {
 }
 
 // handleEvent handles an event, and reports whether it called the core.
-func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
+func (w *cluster) handleEvent(p *place, name string, e *node.Event) bool {
 	switch e.Type {
 	case node.EventAcquired:
 		w.tell("    %s HOLDS until %v", name, moment(e.Deadline))
@@ -273,7 +273,7 @@ func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
 }
 
 // post puts a message in flight, or schedules it for immediate delivery.
-func (w *world) post(m *node.Message) {
+func (w *cluster) post(m *node.Message) {
 	// The transfer of values copies nothing here, so the order of its messages is of no interest.
 	keeps := sim.IsHeartbeat(m.Type) || m.Value != nil || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
 	from, to := w.index(m.From), w.index(m.To)
@@ -290,10 +290,10 @@ func (w *world) post(m *node.Message) {
 	w.flight = append(w.flight, m)
 }
 
-func (w *world) index(name string) int { return int(name[0] - 'a') }
+func (w *cluster) index(name string) int { return int(name[0] - 'a') }
 
 // settle delivers the messages that arrive at once.
-func (w *world) settle() {
+func (w *cluster) settle() {
 	for len(w.prompt) > 0 && w.violation == nil {
 		m := w.prompt[0]
 		w.prompt = w.prompt[1:]
@@ -302,25 +302,25 @@ func (w *world) settle() {
 	w.prompt = nil
 }
 
-func (w *world) deliver(m *node.Message) {
+func (w *cluster) deliver(m *node.Message) {
 	w.traceMessage("  ", m)
 	w.call(w.index(m.To), func(c *node.Core) { c.Step(w.now, *m) })
 }
 
-func (w *world) fail(kind Kind, format string, args ...any) {
+func (w *cluster) fail(kind Kind, format string, args ...any) {
 	if w.violation == nil && kind != w.sc.Skip {
 		w.violation = &Violation{kind, fmt.Sprintf(format, args...)}
 	}
 }
 
-func (w *world) tell(format string, args ...any) {
+func (w *cluster) tell(format string, args ...any) {
 	if w.log != nil {
 		w.log(format, args...)
 	}
 }
 
 // traceMessage traces a message, unless it is a heartbeat that arrives at once.
-func (w *world) traceMessage(what string, m *node.Message) {
+func (w *cluster) traceMessage(what string, m *node.Message) {
 	if w.log != nil && (w.sc.KeepAlives || !sim.IsHeartbeat(m.Type)) {
 		w.log("%s%s", what, describe(m))
 	}
@@ -328,7 +328,7 @@ func (w *world) traceMessage(what string, m *node.Message) {
 
 // check checks the invariants. A paused node still holds its lease and counts its grants until they
 // expire on its own clock.
-func (w *world) check() {
+func (w *cluster) check() {
 	for i := range w.nodes {
 		for j := range i {
 			if w.conflict(i, j) {
@@ -338,10 +338,10 @@ func (w *world) check() {
 	}
 }
 
-func (w *world) reads(i int) bool { return slices.Contains(w.sc.Readers, i) }
+func (w *cluster) reads(i int) bool { return slices.Contains(w.sc.Readers, i) }
 
 // limit returns the limit of a node's calls, which is zero unless they want a slot.
-func (w *world) limit(i int) int {
+func (w *cluster) limit(i int) int {
 	if slices.Contains(w.sc.Pooled, i) {
 		return 1
 	}
@@ -349,13 +349,13 @@ func (w *world) limit(i int) int {
 }
 
 // conflict reports whether the requests of two nodes exclude each other.
-func (w *world) conflict(i, j int) bool {
+func (w *cluster) conflict(i, j int) bool {
 	writes := func(i int) bool { return !w.reads(i) && w.limit(i) == 0 }
 	return writes(i) || writes(j) || w.limit(i) > 0 && w.limit(j) > 0
 }
 
 // requestName returns the internal name under which a node requests the lock.
-func (w *world) requestName(i int) string {
+func (w *cluster) requestName(i int) string {
 	if w.reads(i) {
 		return node.LockName{Lock: lockName, Role: node.RoleShare, Number: 1}.Encode()
 	}
@@ -365,7 +365,7 @@ func (w *world) requestName(i int) string {
 	return lockName
 }
 
-func (w *world) judgePair(i, j int) {
+func (w *cluster) judgePair(i, j int) {
 	p, q, first, second := &w.places[i], &w.places[j], w.names[i], w.names[j]
 	if p.core == nil || q.core == nil {
 		return // The cluster is still being started.

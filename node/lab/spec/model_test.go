@@ -16,9 +16,9 @@ var (
 	readerX, readerY = Owner{1, 1}, Owner{2, 1}
 )
 
-// cluster runs the specification with the real tree quorums, and watches for violations of its
+// model runs the specification with the real tree quorums, and watches for violations of its
 // theorems.
-type cluster struct {
+type model struct {
 	*Lock
 	evidence map[Owner]map[Member]Support
 	ownTTL   map[Owner]Time
@@ -29,10 +29,10 @@ type cluster struct {
 	overlap  bool     // A lease began while a conflicting lease lasted.
 }
 
-// newCluster returns a cluster whose members have all ended their startup wait.
-func newCluster(t *testing.T, size int) *cluster {
+// newModel returns a cluster whose members have all ended their startup wait.
+func newModel(t *testing.T, size int) *model {
 	t.Helper()
-	c := &cluster{
+	c := &model{
 		evidence: map[Owner]map[Member]Support{x: {}, y: {}, readerX: {}, readerY: {}},
 		ownTTL:   map[Owner]Time{},
 		voters:   []Quorum{1<<size - 1},
@@ -57,7 +57,7 @@ func newCluster(t *testing.T, size int) *cluster {
 }
 
 // ranks returns the ranks that the members of q have in a version, and the number of its voters.
-func (c *cluster) ranks(v Version, q Quorum) (ranks quorum.Set, size int) {
+func (c *model) ranks(v Version, q Quorum) (ranks quorum.Set, size int) {
 	for m := range Member(8) {
 		if c.voters[v].Has(m) {
 			if q.Has(m) {
@@ -76,10 +76,10 @@ func of(members ...Member) (q Quorum) {
 	return q
 }
 
-func (c *cluster) link(m Member, r Owner) Link { return Link{Process{m, c.running[m]}, r.Requester} }
+func (c *model) link(m Member, r Owner) Link { return Link{Process{m, c.running[m]}, r.Requester} }
 
 // answer makes each member send a reply with the vote v to the requester.
-func (c *cluster) answer(r Owner, v Vote, members ...Member) {
+func (c *model) answer(r Owner, v Vote, members ...Member) {
 	for _, m := range members {
 		reply := Reply{c.link(m, r), c.session[c.link(m, r)], c.now, v, c.named[m]}
 		c.Answer(reply)
@@ -88,7 +88,7 @@ func (c *cluster) answer(r Owner, v Vote, members ...Member) {
 }
 
 // give makes each member grant request 1 of the requester, in a reply with the vote v.
-func (c *cluster) give(r Owner, v Vote, members ...Member) {
+func (c *model) give(r Owner, v Vote, members ...Member) {
 	for _, m := range members {
 		c.number++
 		g := Grant{c.link(m, r), r.Share, c.session[c.link(m, r)], 1, c.number, c.ownTTL[r]}
@@ -99,11 +99,11 @@ func (c *cluster) give(r Owner, v Vote, members ...Member) {
 }
 
 // leaseOn returns a lease that relies on the given quorums, and lasts as long as a new vote.
-func (c *cluster) leaseOn(r Owner, tree, majority Quorum) Lease {
+func (c *model) leaseOn(r Owner, tree, majority Quorum) Lease {
 	return Lease{1, c.now + voteTTL, tree, majority, maps.Clone(c.evidence[r]), c.under}
 }
 
-func (c *cluster) begin(r Owner, l Lease) {
+func (c *model) begin(r Owner, l Lease) {
 	for holder := range c.evidence {
 		c.overlap = c.overlap || c.Holds(holder) && (r.Share == Exclusive || holder.Share == Exclusive)
 	}
@@ -112,19 +112,19 @@ func (c *cluster) begin(r Owner, l Lease) {
 
 // acquire collects the grants of members that are both a tree quorum and a majority, and begins a
 // lease with them.
-func (c *cluster) acquire(r Owner, members ...Member) {
+func (c *model) acquire(r Owner, members ...Member) {
 	c.give(r, VoteTree, members...)
 	c.begin(r, c.leaseOn(r, of(members...), of(members...)))
 }
 
 // acquireByMajority collects the grants of the members, and begins a lease under the majority rule.
-func (c *cluster) acquireByMajority(r Owner, v Vote, members ...Member) {
+func (c *model) acquireByMajority(r Owner, v Vote, members ...Member) {
 	c.give(r, v, members...)
 	c.begin(r, c.leaseOn(r, 0, of(members...)))
 }
 
 // release ends the requester's lease and returns its grants. The request continues.
-func (c *cluster) release(r Owner) {
+func (c *model) release(r Owner) {
 	c.Unlock(r)
 	for m := range c.evidence[r] {
 		c.Yield(c.link(m, r).From, r, 1, c.number)
@@ -132,7 +132,7 @@ func (c *cluster) release(r Owner) {
 }
 
 // propose proposes a token, and makes each member accept it.
-func (c *cluster) propose(r Owner, token Token, members ...Member) {
+func (c *model) propose(r Owner, token Token, members ...Member) {
 	c.Propose(Proposal{r, 1, token})
 	for _, m := range members {
 		c.Reserve(m, max(c.ceiling[m], token))
@@ -141,62 +141,62 @@ func (c *cluster) propose(r Owner, token Token, members ...Member) {
 }
 
 // deliver commits a token that the members are supposed to have accepted, and to grant.
-func (c *cluster) deliver(r Owner, token Token, members ...Member) {
+func (c *model) deliver(r Owner, token Token, members ...Member) {
 	c.deliverWith(r, token, of(members...), of(members...), c.leaseOn(r, 0, 0))
 }
 
 // deliverWith commits a token of which only some acceptors are supposed to grant.
-func (c *cluster) deliverWith(r Owner, token Token, accepted, granting Quorum, evidence Lease) {
+func (c *model) deliverWith(r Owner, token Token, accepted, granting Quorum, evidence Lease) {
 	c.Commit(Proposal{r, 1, token}, accepted, granting, evidence)
 	c.tokens = append(c.tokens, token)
 }
 
 // giveEarly makes each member give a grant without a vote, and accept an early proposal with it.
-func (c *cluster) giveEarly(r Owner, token Token, members ...Member) {
+func (c *model) giveEarly(r Owner, token Token, members ...Member) {
 	c.give(r, NoVote, members...)
 	for _, m := range members {
 		c.acceptEarly(c.evidence[r][m].Grant, token)
 	}
 }
 
-func (c *cluster) acceptEarly(g Grant, token Token) {
+func (c *model) acceptEarly(g Grant, token Token) {
 	c.Reserve(g.From.Member, max(c.ceiling[g.From.Member], token))
 	c.AcceptEarly(g, token)
 }
 
 // deliverEarly commits an early proposal that the members are supposed to have accepted.
-func (c *cluster) deliverEarly(r Owner, token Token, members ...Member) {
+func (c *model) deliverEarly(r Owner, token Token, members ...Member) {
 	c.CommitEarly(r, token, of(members...), c.leaseOn(r, 0, 0))
 	c.tokens = append(c.tokens, token)
 }
 
 // beginEarly begins a lease with the grants in hand, and commits its early proposal.
-func (c *cluster) beginEarly(r Owner, token Token, members ...Member) {
+func (c *model) beginEarly(r Owner, token Token, members ...Member) {
 	c.begin(r, c.leaseOn(r, of(members...), of(members...)))
 	c.deliverEarly(r, token, members...)
 }
 
 // restart replaces the process of a member, and waits for its startup wait.
-func (c *cluster) restart(p Process) {
+func (c *model) restart(p Process) {
 	c.Wait(ttl)
 	c.Start(p, c.now-ttl)
 }
 
 // commit takes all steps that give a token to a holder.
-func (c *cluster) commit(r Owner, token Token, members ...Member) {
+func (c *model) commit(r Owner, token Token, members ...Member) {
 	c.propose(r, token, members...)
 	c.deliver(r, token, members...)
 }
 
 // name makes the members name the latest version.
-func (c *cluster) name(members ...Member) {
+func (c *model) name(members ...Member) {
 	for _, m := range members {
 		c.Name(m, c.latest)
 	}
 }
 
 // promise returns the promises of the members, with a mark that covers them.
-func (c *cluster) promise(members ...Member) Choice {
+func (c *model) promise(members ...Member) Choice {
 	choice := Choice{Majority: of(members...), Evidence: map[Member]Promise{}}
 	for _, m := range members {
 		choice.Evidence[m] = Promise{m, c.named[m], c.mark[m]}
@@ -207,7 +207,7 @@ func (c *cluster) promise(members ...Member) Choice {
 }
 
 // choose commits a version with the given voters. New leases and commits rely on that version.
-func (c *cluster) choose(voters Quorum, choice Choice) {
+func (c *model) choose(voters Quorum, choice Choice) {
 	c.Choose(choice)
 	c.voters, c.under = append(c.voters, voters), c.latest
 }
@@ -219,7 +219,7 @@ const (
 	fallingToken = "a falling or repeated token"
 )
 
-func (c *cluster) outcome() string {
+func (c *model) outcome() string {
 	switch {
 	case c.overlap:
 		return twoHolders
@@ -231,7 +231,7 @@ func (c *cluster) outcome() string {
 
 // The theorems would be empty if the specification allowed no lease or no token.
 func TestLeasesAndTokensAreReachable(t *testing.T) {
-	c := newCluster(t, 5)
+	c := newModel(t, 5)
 	c.give(x, VoteTree, 3, 4)
 	c.answer(x, VoteTree, 0)
 	c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
@@ -250,7 +250,7 @@ func TestLeasesAndTokensAreReachable(t *testing.T) {
 }
 
 func TestEarlyTokensAreReachable(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newModel(t, 3)
 	releaseAfterToken(c)
 	c.giveEarly(y, 3, 1, 2)
 	c.beginEarly(y, 3, 1, 2)
@@ -260,7 +260,7 @@ func TestEarlyTokensAreReachable(t *testing.T) {
 }
 
 func TestReadersHoldTogether(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newModel(t, 3)
 	c.acquire(readerX, 0, 1)
 	c.acquire(readerY, 1, 2)
 	if !c.Holds(readerX) || !c.Holds(readerY) {
@@ -278,7 +278,7 @@ func TestReadersHoldTogether(t *testing.T) {
 // The theorems would also be empty if no settings satisfied the assumptions.
 func TestRealQuorumsSatisfyTheAssumptions(t *testing.T) {
 	for size := 1; size <= 7; size++ {
-		c := newCluster(t, size)
+		c := newModel(t, size)
 		c.voters = append(c.voters, c.voters[0].With(Member(size)))
 		for a := range Quorum(2) << size {
 			for b := range Quorum(2) << size {
