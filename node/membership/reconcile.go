@@ -9,7 +9,7 @@ import (
 // planner chooses the step that moves the configuration toward the voters' peers (M5). It only
 // reads the machine. It counts the voters that list each name, and does not compare whole lists. A
 // wiped member can therefore return while a rollout is half done.
-type planner struct{ *Machine }
+type planner struct{ machine *Machine }
 
 // nextStep returns a configuration with the voters that should come next, or nil if no step is due.
 // Its version is still the current one. Only the voters named in among can count as up.
@@ -24,7 +24,7 @@ func (p planner) nextStep(among []string) *Configuration {
 
 // steps returns the steps that apply, in the order of their priority.
 func (p planner) steps() []*Configuration {
-	c := p.Configuration()
+	c := p.machine.Configuration()
 	missing := p.missingNames()
 	full := len(c.Voters) == quorum.MaxMembers
 	nothingToAdd := missing == nil || full
@@ -37,7 +37,8 @@ func (p planner) steps() []*Configuration {
 	for _, v := range c.Voters {
 		_, unlisted := p.countListing(v.Name)
 		switch unwanted := unlisted >= c.majority(); {
-		case p.successor(v) != nil && p.silentFor(v, p.cfg.TTL/2), unwanted && p.silentFor(v, p.cfg.TTL):
+		case p.successor(v) != nil && p.machine.silentFor(v, p.machine.cfg.TTL/2),
+			unwanted && p.machine.silentFor(v, p.machine.cfg.TTL):
 			dead = append(dead, c.without(v))
 		case unwanted && nothingToAdd:
 			live = append(live, c.without(v))
@@ -49,8 +50,8 @@ func (p planner) steps() []*Configuration {
 // countListing counts the voters whose peers include a name, and those whose peers do not. It omits
 // the voters that have sent no Hello recently.
 func (p planner) countListing(name string) (listed, unlisted int) {
-	config := p.Configuration()
-	for _, c := range p.contacts {
+	config := p.machine.Configuration()
+	for _, c := range p.machine.contacts {
 		switch {
 		case !config.Has(c.Voter):
 		case slices.Contains(c.Peers, name):
@@ -64,9 +65,9 @@ func (p planner) countListing(name string) (listed, unlisted int) {
 
 // candidates returns the names that some voter lists, but that no voter has.
 func (p planner) candidates() []string {
-	config := p.Configuration()
+	config := p.machine.Configuration()
 	var names []string
-	for _, c := range p.contacts {
+	for _, c := range p.machine.contacts {
 		for _, name := range c.Peers {
 			if !config.HasName(name) && config.Has(c.Voter) {
 				names = append(names, name)
@@ -80,7 +81,7 @@ func (p planner) candidates() []string {
 func (p planner) missingNames() []string {
 	var missing []string
 	for _, name := range p.candidates() {
-		if listed, _ := p.countListing(name); listed >= p.Configuration().majority() {
+		if listed, _ := p.countListing(name); listed >= p.machine.Configuration().majority() {
 			missing = append(missing, name)
 		}
 	}
@@ -89,8 +90,8 @@ func (p planner) missingNames() []string {
 
 // readyLearner returns the named learner if it can become a voter now, and nil otherwise.
 func (p planner) readyLearner(name string) *contact {
-	config := p.Configuration()
-	return p.contacts.latest(func(c *contact) bool {
+	config := p.machine.Configuration()
+	return p.machine.contacts.latest(func(c *contact) bool {
 		current := c.Configuration != nil && c.Configuration.Cluster == config.Cluster &&
 			c.Configuration.Version == config.Version
 		return c.Name == name && c.Ready && current && slices.Contains(c.Peers, name) &&
@@ -101,14 +102,14 @@ func (p planner) readyLearner(name string) *contact {
 // isDialable reports whether a node has recently replied to this one. A voter that nobody can dial
 // would count toward the majority without ever granting.
 func (p planner) isDialable(c *contact) bool {
-	return c.repliedAt != 0 && p.within(c.repliedAt, p.cfg.TTL/2)
+	return c.repliedAt != 0 && p.machine.within(c.repliedAt, p.machine.cfg.TTL/2)
 }
 
 // successor returns the node that uses a voter's name with another directory, or nil.
 func (p planner) successor(v Voter) *contact {
-	return p.contacts.latest(func(c *contact) bool {
+	return p.machine.contacts.latest(func(c *contact) bool {
 		return c.Name == v.Name && c.Directory != v.Directory && c.Directory != 0 &&
-			p.within(c.at, p.cfg.TTL/2)
+			p.machine.within(c.at, p.machine.cfg.TTL/2)
 	})
 }
 
@@ -117,7 +118,7 @@ func (p planner) successor(v Voter) *contact {
 func (p planner) hasMajorityUp(next *Configuration, among []string) bool {
 	count := 0
 	for _, v := range next.Voters {
-		added := !p.Configuration().Has(v)
+		added := !p.machine.Configuration().Has(v)
 		up := slices.Contains(among, v.Name) && p.isUp(v)
 		if added || up {
 			count++
@@ -129,10 +130,10 @@ func (p planner) hasMajorityUp(next *Configuration, among []string) bool {
 // isUp reports whether a voter can grant locks. A voter counts as down if it cannot write, or
 // once another directory has been heard under its name.
 func (p planner) isUp(v Voter) bool {
-	heard, up := p.host.Liveness(v.Name)
+	heard, up := p.machine.host.Liveness(v.Name)
 	other := p.successor(v)
-	own := p.contacts.of(v)
+	own := p.machine.contacts.of(v)
 	ready := own == nil || own.Ready
 	replaced := other != nil && other.at >= heard
-	return up && ready && !replaced && p.within(heard, p.cfg.TTL/2)
+	return up && ready && !replaced && p.machine.within(heard, p.machine.cfg.TTL/2)
 }

@@ -58,7 +58,10 @@ func instrument(src *source, catalog, always string) error {
 
 // configPath returns the fields that lead from the receiver of a method to its Config.
 func configPath(method string) string {
-	if strings.HasPrefix(method, "node.") && !strings.HasPrefix(method, "node.environment.") {
+	switch {
+	case strings.HasPrefix(method, "membership.planner."):
+		return ".machine.cfg"
+	case strings.HasPrefix(method, "node.") && !strings.HasPrefix(method, "node.environment."):
 		return ".env.cfg"
 	}
 	return ".cfg"

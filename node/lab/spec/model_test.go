@@ -29,7 +29,7 @@ type model struct {
 	overlap  bool     // A lease began while a conflicting lease lasted.
 }
 
-// newModel returns a cluster whose members have all ended their startup wait.
+// newModel returns a model whose members have all ended their startup wait.
 func newModel(t *testing.T, size int) *model {
 	t.Helper()
 	c := &model{

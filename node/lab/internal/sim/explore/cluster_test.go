@@ -38,7 +38,7 @@ const (
 
 // place is a node and its caller.
 type place struct {
-	core     *node.Core // The core is shared with other worlds until it is modified.
+	core     *node.Core // The core is shared with other clusters until it is modified.
 	own      bool
 	life     int64                 // The number of starts.
 	reloaded bool                  // The node has Next as its peers.
@@ -55,7 +55,7 @@ type place struct {
 }
 
 // cluster is one state of the search: the cores, the messages in flight, and the remaining faults.
-// Worlds share the parts that they have not changed.
+// Clusters share the parts that they have not changed.
 type cluster struct {
 	sc     *Scenario
 	now    node.Instant

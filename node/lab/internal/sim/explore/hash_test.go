@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// hasher hashes a world so that two worlds with the same possible futures get the same hash.
+// hasher hashes a cluster so that two clusters with the same possible futures get the same hash.
 type hasher struct {
 	plans   map[reflect.Type]visit
 	rules   map[string]visit
@@ -18,7 +18,7 @@ type hasher struct {
 	core    visit
 	message visit
 
-	// These fields describe the world that is being hashed.
+	// These fields describe the cluster that is being hashed.
 	sum   uint64
 	now   node.Instant
 	times []node.Timestamp
@@ -35,8 +35,8 @@ func newHasher() *hasher {
 	return h
 }
 
-// world returns the hash of a world.
-func (h *hasher) world(w *cluster) uint64 {
+// cluster returns the hash of a cluster.
+func (h *hasher) cluster(w *cluster) uint64 {
 	h.now, h.times, h.live = w.now, w.times, false
 	for i := range w.places {
 		h.live = h.live || w.places[i].left > 0
@@ -264,14 +264,14 @@ func hashRules() map[string]visit {
 			rules[field] = nil
 		}
 	}
-	// These fields matter only in situations that no world has: two processes with one name, wrong
+	// These fields matter only in situations that no cluster has: two processes with one name, wrong
 	// send times, or different lease TTLs.
 	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed")
-	// This field matters only for the expiry of values, and no world has a value.
+	// This field matters only for the expiry of values, and no cluster has a value.
 	skip("peer.wallAt")
-	// These fields matter only for semaphores and watches, and no world has either.
+	// These fields matter only for semaphores and watches, and no cluster has either.
 	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Core.observer")
-	// These fields matter only for requests with their own TTLs, and no world has one.
+	// These fields matter only for requests with their own TTLs, and no cluster has one.
 	skip("requestTable.short", "ownTTL.timing")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")

@@ -18,7 +18,7 @@ func (s *search) futures(w *cluster, depth int) map[uint64]int {
 	for _, c := range w.choices() {
 		v := w.fork()
 		v.do(c)
-		all[s.hash.world(v)]++
+		all[s.hash.cluster(v)]++
 		if depth > 1 {
 			for sum, n := range s.futures(v, depth-1) {
 				all[sum] += n
@@ -44,7 +44,7 @@ func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compa
 	if change != nil {
 		s.hash = newHasher()
 		change(s.hash)
-		s.seen = map[uint64]uint32{s.hash.world(s.first): 0}
+		s.seen = map[uint64]uint32{s.hash.cluster(s.first): 0}
 	}
 	count := 0
 	s.merged = func(a, b Path) {
@@ -132,10 +132,10 @@ func checkClones(t *testing.T, w *cluster) {
 				t.Fatalf("step %d: %d pointers, the twin has %d", step, len(a), len(b))
 			}
 			hash := newHasher()
-			before := hash.world(w)
+			before := hash.cluster(w)
 			v := w.fork()
 			v.places[i].core, v.places[i].sumAt = clone, 0
-			if after := hash.world(v); before != after {
+			if after := hash.cluster(v); before != after {
 				t.Fatalf("step %d: the twin of %s has another hash", step, w.names[i])
 			}
 		}

@@ -13,13 +13,13 @@ type step struct {
 
 // search is one run of Search.
 type search struct {
-	first  *cluster
-	hash   *hasher
-	seen   map[uint64]uint32 // The index of the step for each hash.
-	steps  []step
-	result Result
-	last   Path     // The path to the most recently expanded state.
-	worlds []*cluster // The worlds on that path, most of which the next path shares.
+	first    *cluster
+	hash     *hasher
+	seen     map[uint64]uint32 // The index of the step for each hash.
+	steps    []step
+	result   Result
+	last     Path       // The path to the most recently expanded state.
+	clusters []*cluster // The clusters on that path, most of which the next path shares.
 	// merged is called for every state that is reached again. TestHashIsHonest uses it.
 	merged func(a, b Path)
 }
@@ -35,7 +35,7 @@ func Search(sc Scenario, depth, limit int) *Result {
 
 func newSearch(sc Scenario) *search {
 	s := &search{first: begin(sc), hash: newHasher(), seen: map[uint64]uint32{}, steps: make([]step, 1, 1024)}
-	s.seen[s.hash.world(s.first)] = 0
+	s.seen[s.hash.cluster(s.first)] = 0
 	s.result.States = 1
 	return s
 }
@@ -71,7 +71,7 @@ func (s *search) expand(at uint32, next []uint32) []uint32 {
 			return next
 		}
 		r.Flight = max(r.Flight, len(v.flight))
-		sum := s.hash.world(v)
+		sum := s.hash.cluster(v)
 		if was, ok := s.seen[sum]; ok {
 			if s.merged != nil {
 				s.merged(s.path(was), append(slices.Clone(path), uint8(i)))
@@ -94,27 +94,27 @@ func (s *search) expand(at uint32, next []uint32) []uint32 {
 	return next
 }
 
-// follow returns the world that the choices lead to.
+// follow returns the cluster that the choices lead to.
 func (s *search) follow(p Path) *cluster {
 	k := 0
 	for k < len(p) && k < len(s.last) && p[k] == s.last[k] {
 		k++
 	}
-	s.worlds = s.worlds[:k]
+	s.clusters = s.clusters[:k]
 	for ; k < len(p); k++ {
 		w := s.first
 		if k > 0 {
-			w = s.worlds[k-1]
+			w = s.clusters[k-1]
 		}
 		w = w.fork()
 		w.do(w.choices()[p[k]])
-		s.worlds = append(s.worlds, w)
+		s.clusters = append(s.clusters, w)
 	}
 	s.last = p
 	if len(p) == 0 {
 		return s.first
 	}
-	return s.worlds[len(p)-1]
+	return s.clusters[len(p)-1]
 }
 
 func (s *search) fail(w *cluster, p Path) {

@@ -30,7 +30,7 @@ const (
 	actReload
 )
 
-// choice is something that can happen in a world.
+// choice is something that can happen in a cluster.
 type choice struct {
 	act act
 	who int
