@@ -75,7 +75,18 @@ func (c *Client) sendToOneAgent(
 		c.responders.set(to, responder{name: response.agent})
 		return err
 	}
-	return cmp.Or(c.probeBalancer(ctx, to, lock, response.agent), err)
+	return cmp.Or(c.probeBalancer(ctx, to, lock, response.agent), c.balancerError(to), err)
+}
+
+// balancerError returns an error if the latest probes have found several agents at an address.
+// Those may be the probes of another call, whose result has ended the lease and interrupted this
+// call's own probes.
+func (c *Client) balancerError(to agent) error {
+	if !c.responders.get(to).balanced {
+		return nil
+	}
+	return status.CodeBadRequest.Errorf("%v %w, but a lease must stay with one agent: "+
+		"list the address of each agent instead, separated by commas", to, ErrLoadBalancer)
 }
 
 // probeBalancer returns an error if the agent's name at an address changes twice in a few calls,
@@ -95,11 +106,7 @@ func (c *Client) probeBalancer(ctx context.Context, to agent, lock, name string)
 		}
 	}
 	c.responders.set(to, responder{name: name, balanced: changes == 2})
-	if changes < 2 {
-		return nil
-	}
-	return status.CodeBadRequest.Errorf("%v %w, but a lease must stay with one agent: "+
-		"list the address of each agent instead, separated by commas", to, ErrLoadBalancer)
+	return c.balancerError(to)
 }
 
 // askName makes a call without a secret, which an agent refuses. It returns the name of that agent,
