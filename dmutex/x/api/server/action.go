@@ -28,7 +28,7 @@ func validateAction(who, leaseID string) error {
 func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 	validate := func(request *wire.ForceRequest) error { return validateAction(request.Who, request.LeaseID) }
 	withBody(validate, func(ctx context.Context, name string, request *wire.ForceRequest) (any, error) {
-		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		ctx, cancel := withOnlyTimeout(ctx, actionTimeout)
 		defer cancel()
 		unlock := status.UnlockRequest{LeaseID: request.LeaseID, By: request.Who}
 		forced, err := s.cfg.Node.ForceUnlock(ctx, name, unlock)
@@ -47,7 +47,7 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 func (s *Server) stepDown(w http.ResponseWriter, r *http.Request, name string) {
 	validate := func(request *wire.StepDownRequest) error { return validateAction(request.Who, request.LeaseID) }
 	withBody(validate, func(ctx context.Context, name string, request *wire.StepDownRequest) (any, error) {
-		ctx, cancel := context.WithTimeout(ctx, actionTimeout)
+		ctx, cancel := withOnlyTimeout(ctx, actionTimeout)
 		defer cancel()
 		err := s.cfg.Node.RequestStepDown(ctx, name,
 			status.UnlockRequest{LeaseID: request.LeaseID, By: request.Who, Successor: request.Successor})

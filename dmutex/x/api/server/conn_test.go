@@ -3,6 +3,7 @@ package server
 import (
 	"io"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,32 @@ func TestCallerThatHalfClosesCountsAsGone(t *testing.T) {
 		}
 		c.want("200", "taken/release", holder.body())
 		wantNothingLeft(t, c.server)
+	})
+}
+
+// A canceled inspection or action looks as if the other nodes had not answered.
+func TestCallerThatHalfClosesGetsNoFalseAnswer(t *testing.T) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
+		action := `{"who":"ann","lease_id":"` + c.hold("n02", "x").ID() + `"}`
+		own := c.want("200", "own/acquire", `{"ttl_ms":60000}`)
+		c.forgetPromises(own.body()) // The harness does not see a release on a raw connection.
+		noQuorum := regexp.MustCompile(`"no_quorum":true|:"no_quorum"`)
+		get := func(path string) string { return "GET " + path + " HTTP/1.1\r\nHost: 127.0.0.1:7980\r\n\r\n" }
+		for _, request := range []string{
+			get("/healthz"), get("/readyz"), get("/leaderz?lock=own"), get("/v1/status"),
+			get("/v1/cluster"), get("/v1/locks/x"),
+			post("own/renew", own.body()), post("own/release", own.body()),
+			post("x/step-down", action), post("x/force", action),
+		} {
+			conn, _ := c.dial(t.Context(), "tcp", "")
+			sendAndShut(t, conn, request)
+			response, _ := io.ReadAll(conn)
+			_ = conn.Close()
+			if text := string(response); !strings.HasPrefix(text, "HTTP/1.1 200 ") || noQuorum.MatchString(text) {
+				t.Errorf("%q: got %q, want status 200 with a quorum", request, text)
+			}
+		}
 	})
 }
 

@@ -47,7 +47,7 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 		return status.Cluster{}, err
 	}
 	if isNew {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+		ctx, cancel := withOnlyTimeout(ctx, inspectTimeout)
 		defer cancel()
 		in.cluster, in.err = c.node.Inspect(ctx, lock)
 		c.mu.Lock()

@@ -28,10 +28,17 @@ const (
 	scanTimeout    = 2 * inspectTimeout // The limit for a read of values or jobs without a lock.
 )
 
+// withOnlyTimeout limits an inspection or an action, but does not end it when its caller
+// disconnects. Its result would then blame nodes that had no time to answer, in the audit log and
+// in the response to a caller that has only half-closed its connection.
+func withOnlyTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), timeout)
+}
+
 // serveJSON returns a handler that responds with the result of get.
 func serveJSON[T any](get func(ctx context.Context, query url.Values, name string) (T, error)) handler {
 	return func(w http.ResponseWriter, r *http.Request, name string) {
-		ctx, cancel := context.WithTimeout(r.Context(), inspectTimeout)
+		ctx, cancel := withOnlyTimeout(r.Context(), inspectTimeout)
 		defer cancel()
 		result, err := get(ctx, r.URL.Query(), name)
 		// An inspection without a quorum still has a result, whose fields say what is missing.
