@@ -32,7 +32,7 @@ func (c *cluster) act(a Action) bool {
 		c.nodes["a"].Act(c.clock("a"), round, &a)
 		c.collect("a")
 		c.run(10 * Millisecond)
-		if reply := c.forced("a", round); reply != nil {
+		if reply := c.actionReply("a", round); reply != nil {
 			return reply.Done
 		}
 	}
@@ -41,12 +41,12 @@ func (c *cluster) act(a Action) bool {
 }
 
 func (c *cluster) promotion(to contender) Action {
-	return Action{Kind: ActionPromote, Node: to.node, ID: c.hold(to.node), Successor: to.host}
+	return Action{Kind: ActionPromote, Node: to.node, ID: c.requestID(to.node), Successor: to.host}
 }
 
 func (c *cluster) stepDown(holder contender, successor string) Action {
 	return Action{
-		Kind: ActionStepDown, Node: holder.node, ID: c.hold(holder.node), Lease: holder.call, Operator: "ops", Successor: successor,
+		Kind: ActionStepDown, Node: holder.node, ID: c.requestID(holder.node), Lease: holder.call, Operator: "ops", Successor: successor,
 	}
 }
 
@@ -57,8 +57,8 @@ func (c *cluster) mustAct(a Action) {
 	}
 }
 
-// mustSucceed unlocks the holder's lease, and checks who acquires the lock.
-func (c *cluster) mustSucceed(holder, next contender) {
+// mustPassTo unlocks the holder's lease, and checks who acquires the lock.
+func (c *cluster) mustPassTo(holder, next contender) {
 	c.tb.Helper()
 	c.unlock(holder.node, holder.call)
 	c.run(10 * Millisecond)
@@ -85,7 +85,7 @@ func TestR68_StepDownOnlyNotifiesTheNamedLease(t *testing.T) {
 			t.Fatalf("%s: want the holder notified, got %+v", node, e)
 		}
 		c.mustWait(node, all[1].call)
-		c.mustSucceed(all[0], all[1])
+		c.mustPassTo(all[0], all[1])
 		if c.act(first) || c.event(node, EventLost, all[0].call) != nil || c.event(node, EventStepDown, all[1].call) != nil {
 			t.Errorf("%s: want no lease lost, and the next one left alone", node)
 		}
@@ -116,7 +116,7 @@ func TestR69_SuccessorIsNext(t *testing.T) {
 			if c.event(all[0].node, EventStepDown, all[0].call) == nil {
 				t.Errorf("%v, restart of %q: the holder is not notified", nodes, restarts)
 			}
-			c.mustSucceed(all[0], successor)
+			c.mustPassTo(all[0], successor)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestR69_SuccessorFollowsAnyEnd(t *testing.T) {
 				end.Kind = kind
 				c.mustAct(end)
 			}
-			c.mustSucceed(all[0], all[len(all)-1])
+			c.mustPassTo(all[0], all[len(all)-1])
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestR69_OtherCallersKeepTheirPlaces(t *testing.T) {
 		c.nodes["c"].Cancel(c.clock("c"), all[3].call)
 		c.collect("c")
 		c.run(10 * Millisecond)
-		c.mustSucceed(all[0], all[1])
+		c.mustPassTo(all[0], all[1])
 	}
 }
 
@@ -162,7 +162,7 @@ func TestR69_LaterPromotionWins(t *testing.T) {
 		c.nodes["a"].Act(c.clock("a"), 1, &earlier) // A late duplicate.
 		c.collect("a")
 		c.run(10 * Millisecond)
-		c.mustSucceed(all[0], all[2])
+		c.mustPassTo(all[0], all[2])
 	}
 }
 
@@ -192,7 +192,7 @@ func TestR69_ConfirmationNeedsTheMembers(t *testing.T) {
 		c.collect("a")
 		c.run(10 * Millisecond)
 	}
-	if reply := c.forced("a", 1); reply != nil {
+	if reply := c.actionReply("a", 1); reply != nil {
 		t.Errorf("got %+v before c had the request", reply)
 	}
 	c.filter = nil
@@ -211,7 +211,7 @@ func TestR69_SuccessorWithAShortTTLIsNextOnTheHoldersNode(t *testing.T) {
 			successor.call = c.lockWith(holder, lockL, CallOptions{Host: successor.host, TTL: shortTTL})
 			c.run(oneT / 32)
 			c.mustAct(c.promotion(successor))
-			c.mustSucceed(first, successor)
+			c.mustPassTo(first, successor)
 		}
 	}
 }

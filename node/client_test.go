@@ -23,7 +23,7 @@ func TestR35_ClientCannotActOnOtherNodes(t *testing.T) {
 		if c.event(node, EventLost, all[0].call) != nil || c.event(node, EventStepDown, all[0].call) != nil {
 			t.Fatalf("a client has ended the lease of %s, or has asked it to step down", node)
 		}
-		c.mustSucceed(all[0], all[1])
+		c.mustPassTo(all[0], all[1])
 	}
 }
 
@@ -57,7 +57,7 @@ func TestR35_ActionNeedsTheNameOfItsNode(t *testing.T) {
 	for _, holder := range []string{"a", "b"} {
 		c := clusterWithClients(t)
 		call := c.contenders(holder)[0].call
-		c.force("a", 1, "x", c.hold(holder), call)
+		c.force("a", 1, "x", c.requestID(holder), call)
 		c.run(oneT / 2)
 		if c.event(holder, EventLost, call) != nil {
 			t.Errorf("a Force for x has ended the lease of %s", holder)
@@ -99,7 +99,7 @@ func floods() []flood {
 		{"locks", 1, 1, plain, 2},
 		{"shares", 1, 1, func(i int) string { return LockName{lockS, RoleShare, 1 + i}.Encode() }, 2},
 		{"slots", 1, 1, func(i int) string { return slotName(fmt.Sprint(i/MaxSlots), 1+i%MaxSlots) }, 2},
-		{"turns", 1, 1, func(i int) string { return LockName{fmt.Sprint(i), RoleQueue, 0}.Encode() }, 2},
+		{"turns", 1, 1, func(i int) string { return LockName{fmt.Sprint(i), RoleTurn, 0}.Encode() }, 2},
 		{"incarnations", 1, 20, plain, 2 * callsPerClient},
 		{"one full queue", 1, 20, func(int) string { return "Q" }, 2 * callsPerClient},
 		{"names", 20, 1, plain, 2 * callsOfAllClients},

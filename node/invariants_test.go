@@ -321,7 +321,7 @@ func checkRequest(n *Core, r *request) error {
 		return nil
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
-	case r.state == requestCached && (r.contended() || r.cache.announced):
+	case r.state == requestCached && (r.contended() || r.cache.holderKnown):
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.env.now):
 		return errors.New("I2: a lease is kept after its deadline")

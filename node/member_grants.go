@@ -334,7 +334,7 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 		since = owner.since
 	}
 	q.waited = true
-	mb.reply(q.session, owner.info.describe(&Message{
+	mb.reply(q.session, owner.info.addTo(&Message{
 		Type:              MsgQueued,
 		Lock:              q.name,
 		ID:                q.requestID(),
@@ -360,7 +360,7 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 			continue
 		}
 		g.inquired = mb.env.now
-		mb.reply(g.session, q.info.describe(&Message{
+		mb.reply(g.session, q.info.addTo(&Message{
 			Type:        MsgInquire,
 			Lock:        g.name,
 			ID:          g.requestID(),

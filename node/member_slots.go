@@ -25,7 +25,7 @@ func (mb *member) eachRelated(l *lockState, yield func(*lockState) bool) {
 				return
 			}
 		}
-	case RoleShare, RoleQueue:
+	case RoleShare, RoleTurn:
 	}
 }
 

@@ -17,7 +17,7 @@ func slotOfL(number int) LockName { return LockName{lockL, RoleSlot, number} }
 // forEachPair calls f with each pair of the names of a lock, and with whether they conflict.
 func forEachPair(t *testing.T, f func(t *testing.T, first, second LockName, conflicting bool)) {
 	t.Helper()
-	parts := []LockName{{Lock: lockL}, {lockL, RoleShare, 1}, slotOfL(1), slotOfL(MaxSlots), {lockL, RoleQueue, 0}}
+	parts := []LockName{{Lock: lockL}, {lockL, RoleShare, 1}, slotOfL(1), slotOfL(MaxSlots), {lockL, RoleTurn, 0}}
 	for _, first := range parts {
 		for _, second := range parts {
 			t.Run(fmt.Sprint(first, second), func(t *testing.T) { f(t, first, second, conflict(first.Encode(), second.Encode())) })

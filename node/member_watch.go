@@ -98,7 +98,7 @@ func (wt *watchTable) reply(s *session, lock string, report *Report) {
 
 // watchOf returns the watch that covers a lock or a slot, or nil.
 func (wt *watchTable) watchOf(l *lockState) *watchedLock {
-	if len(wt.watched) == 0 || l.parsed.Role == RoleQueue {
+	if len(wt.watched) == 0 || l.parsed.Role == RoleTurn {
 		return nil
 	}
 	return wt.watched[l.parsed.Lock]
@@ -108,7 +108,7 @@ func (wt *watchTable) watchOf(l *lockState) *watchedLock {
 func (wt *watchTable) covered(lock string) []*lockState {
 	var locks []*lockState
 	for _, name := range wt.member.lockNames.namesOf(lock) {
-		if l := wt.member.locks[name]; l != nil && l.parsed.Role != RoleQueue {
+		if l := wt.member.locks[name]; l != nil && l.parsed.Role != RoleTurn {
 			locks = append(locks, l)
 		}
 	}

@@ -27,12 +27,12 @@ const (
 	RoleLock  Role = iota // The lock itself, which an exclusive caller requests.
 	RoleShare             // One reader's share of the lock (R57).
 	RoleSlot              // One slot of a semaphore (R59).
-	RoleQueue             // The lock at which the callers of a semaphore wait for their turn (R59).
+	RoleTurn             // The lock at which the callers of a semaphore wait for their turn (R59).
 )
 
 // String returns the word that stands for the role in an internal name.
 func (r Role) String() string {
-	return nameOf(r, []string{RoleLock: "lock", RoleShare: "share", RoleSlot: "slot", RoleQueue: "queue"})
+	return nameOf(r, []string{RoleLock: "lock", RoleShare: "share", RoleSlot: "slot", RoleTurn: "queue"})
 }
 
 // LockName is the structure of a name in a [Message], an [Event] or a [LockReport]. Shared locks
@@ -66,7 +66,7 @@ func (n LockName) Conflicts(other LockName) bool {
 	switch {
 	case n.Lock != other.Lock:
 		return false
-	case n.Role == RoleQueue, other.Role == RoleQueue:
+	case n.Role == RoleTurn, other.Role == RoleTurn:
 		return n.Role == other.Role
 	case n.Role == RoleLock, other.Role == RoleLock:
 		return true
@@ -102,8 +102,8 @@ func ParseLockName(name string) (LockName, bool) {
 		n.Role = RoleShare
 	case role == RoleSlot.String() && 1 <= n.Number && n.Number <= MaxSlots:
 		n.Role = RoleSlot
-	case role == RoleQueue.String() && n.Number == 0:
-		n.Role = RoleQueue
+	case role == RoleTurn.String() && n.Number == 0:
+		n.Role = RoleTurn
 	}
 	if n.Role == RoleLock || strconv.Itoa(n.Number) != digits {
 		return LockName{Lock: name}, false

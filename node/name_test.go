@@ -8,7 +8,7 @@ import (
 func TestLockNamesRoundTrip(t *testing.T) {
 	for _, want := range []LockName{
 		{"db", RoleLock, 0},
-		{"db", RoleQueue, 0},
+		{"db", RoleTurn, 0},
 		{"db", RoleShare, 1},
 		{"db", RoleShare, MaxShares},
 		{"db:slot 2", RoleLock, 0},

@@ -24,7 +24,7 @@ func TestFormatsArePinned(t *testing.T) {
 		"startup wait":       int64(timing.startupWait),
 		"version switch":     int64(timing.versionSwitch),
 	}
-	for _, name := range []LockName{{"x", RoleLock, 0}, {"x", RoleShare, 12}, {"x", RoleSlot, 12}, {"x", RoleQueue, 0}} {
+	for _, name := range []LockName{{"x", RoleLock, 0}, {"x", RoleShare, 12}, {"x", RoleSlot, 12}, {"x", RoleTurn, 0}} {
 		current.Add(fmt.Sprint("name of a ", name.Role), name.Encode())
 	}
 	for _, members := range []int{2, 3, 5, 7, 12} {
@@ -40,7 +40,7 @@ func treesOf(t *testing.T, members int) string {
 	names := n.env.latest().Names()
 	for length := range 50 {
 		lock := strings.Repeat("Aé/ ", length) + "z."
-		for _, name := range []LockName{{lock, RoleLock, 0}, {lock, RoleShare, 2}, {lock, RoleSlot, 3}, {lock, RoleQueue, 0}} {
+		for _, name := range []LockName{{lock, RoleLock, 0}, {lock, RoleShare, 2}, {lock, RoleSlot, 3}, {lock, RoleTurn, 0}} {
 			for i, member := range names {
 				fmt.Fprintln(digest, member, n.env.tree(n.env.latest(), name.Encode()).Parent(i))
 			}

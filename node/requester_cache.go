@@ -21,7 +21,7 @@ type lockCache struct {
 
 // cacheState decides whether the lock of a request may be cached, and for how long (R51).
 type cacheState struct {
-	announced bool    // A member was notified that the request holds the lock.
+	holderKnown bool    // A member was notified that the request holds the lock.
 	reused    bool    // A Lock call has reused the grants of an earlier call.
 	until     Instant // When the cached lock is released.
 }
@@ -41,7 +41,7 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	case len(r.local.queue) > 0, r.contended(), lc.table.cached >= maxCached:
 		return false
 	// Members believe that the lock is held, and would fail other nodes' TryLock calls.
-	case r.cache.announced:
+	case r.cache.holderKnown:
 		return false
 	case r.cache.reused:
 		return true

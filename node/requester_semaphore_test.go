@@ -412,7 +412,7 @@ func TestR59_TurnIsReleasedAtAMemberThatSeemsToBeDown(t *testing.T) {
 		c.collect("x")
 		c.end("x", calls[3].id)
 		c.run(oneT / 50)
-		if c.nodes["y"].requester.table.locals[LockName{Lock: lockS, Role: RoleQueue}.Encode()].lease == nil {
+		if c.nodes["y"].requester.table.locals[LockName{Lock: lockS, Role: RoleTurn}.Encode()].lease == nil {
 			t.Errorf("while %s seems to be down, the next node does not get the turn", member)
 		}
 	}

@@ -46,10 +46,10 @@ func (all *Reports) Lock(name string) status.Lock {
 		}
 		for _, r := range p.holders {
 			// The holder of a semaphore's queue lock is only the first waiter.
-			if p.name.Role != node.RoleQueue {
+			if p.name.Role != node.RoleTurn {
 				lock.Holders = append(lock.Holders, all.holder(r))
 			}
-			attempts = append(attempts, r.addWaiters(&lock, p.name.Role != node.RoleQueue)...)
+			attempts = append(attempts, r.addWaiters(&lock, p.name.Role != node.RoleTurn)...)
 		}
 		for _, r := range p.others {
 			// Another node may also claim to hold the lock. It has then released the lock during
@@ -329,7 +329,7 @@ func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.
 	for i, c := range callers {
 		switch {
 		case i == 0 && leased:
-		case c.Limit > 1 && r.part.Role != node.RoleQueue:
+		case c.Limit > 1 && r.part.Role != node.RoleTurn:
 			attempts = append(attempts, c)
 		default:
 			addWaiter(lock, c)

@@ -205,7 +205,7 @@ func TestMergeOfReadersAndSlots(t *testing.T) {
 	}
 	lock := func(l node.LockReport) node.LockReport { return as(node.RoleLock, 0, l) }
 	slot := func(number int, l node.LockReport) node.LockReport { return as(node.RoleSlot, number, l) }
-	queue := func(l node.LockReport) node.LockReport { return as(node.RoleQueue, 0, l) }
+	queue := func(l node.LockReport) node.LockReport { return as(node.RoleTurn, 0, l) }
 	waited := func(w node.WaitReport, seconds node.Duration) node.WaitReport {
 		w.Since = seconds * node.Second
 		return w

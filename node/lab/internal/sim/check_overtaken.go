@@ -221,7 +221,7 @@ func (s *callers) checkStarvation(p *process) {
 // rivalsOf returns the internal names under which a process may have requests that conflict with
 // the target. A node gives each reader the lowest number that is not in use.
 func (p *process) rivalsOf(t target) []string {
-	if parsed, _ := node.ParseLockName(t.lock); parsed.Role == node.RoleQueue {
+	if parsed, _ := node.ParseLockName(t.lock); parsed.Role == node.RoleTurn {
 		return []string{t.lock}
 	}
 	names := p.sim.opt.lockAndSlots(t.lock)

@@ -108,7 +108,7 @@ func (c *conformance) partsOf(name string) []specPart {
 		add(parsed.Lock, spec.Share(parsed.Number))
 	case node.RoleSlot:
 		add(parsed.Lock, spec.Share(node.MaxShares+parsed.Number))
-	case node.RoleLock, node.RoleQueue:
+	case node.RoleLock, node.RoleTurn:
 	}
 	return parts
 }

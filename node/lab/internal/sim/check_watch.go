@@ -84,7 +84,7 @@ func (s *watchers) noteHeld(c *call) {
 // checkStep checks a process after an input.
 func (s *watchers) checkStep(p *process, now node.Instant) {
 	for _, c := range s.announced {
-		if parsed, _ := node.ParseLockName(c.lock); parsed.Role != node.RoleQueue {
+		if parsed, _ := node.ParseLockName(c.lock); parsed.Role != node.RoleTurn {
 			c.cluster = p.cluster()
 			s.report(s.exclusion.check(s.now, c))
 		}
@@ -159,7 +159,7 @@ func (s *watchers) checkView(p *process, v *view) {
 			}
 			s.noteHeld(c)
 			name, _ := node.ParseLockName(c.held)
-			if name.Lock == v.lock && name.Role != node.RoleQueue && s.now.sub(c.acquired) > s.bound() &&
+			if name.Lock == v.lock && name.Role != node.RoleTurn && s.now.sub(c.acquired) > s.bound() &&
 				!v.shows(c.request) {
 				s.violate(p, "shows %v, but call %d of %s has held it since %s",
 					v, c.id, holder.name, seconds(node.Duration(c.acquired)))

@@ -103,7 +103,7 @@ func (o *Options) lockAndSlots(lock string) []string {
 	return names
 }
 
-func queueName(lock string) string { return node.LockName{Lock: lock, Role: node.RoleQueue}.Encode() }
+func queueName(lock string) string { return node.LockName{Lock: lock, Role: node.RoleTurn}.Encode() }
 
 // target is what the request with an internal name competes for. The checkers do not use the
 // core's own definition of a conflict.
@@ -115,7 +115,7 @@ type target struct {
 
 func targetOf(name string) target {
 	parsed, _ := node.ParseLockName(name)
-	if parsed.Role == node.RoleQueue {
+	if parsed.Role == node.RoleTurn {
 		return target{lock: name}
 	}
 	return target{parsed.Lock, parsed.Role == node.RoleShare, parsed.Slot()}

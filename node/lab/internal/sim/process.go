@@ -64,7 +64,7 @@ func (p *process) now() node.Instant { return p.clock.read(p.sim.now) }
 func (p *process) wall() int64 { return trueWall(p.sim.now) + int64(p.wallOff) }
 
 // trueWall returns the reading of a correct wall clock in nanoseconds.
-func trueWall(t moment) int64 { return wallStart + int64(t) }
+func trueWall(t moment) int64 { return WallStart + int64(t) }
 
 // hasCorrectWall reports whether the machine's wall clock stays within the error that values
 // tolerate. Nothing is assumed about the clocks of clients.
@@ -74,8 +74,8 @@ func (p *process) hasCorrectWall() bool {
 	return o.Values.Use > 0 && p.isHost() && (p.place+int(o.Seed%16))%o.nodes() >= wrong
 }
 
-// wallStart is the correct wall time at the start of a run.
-const wallStart = int64(1_700_000_000) * int64(node.Second)
+// WallStart is the correct wall time at the start of a run.
+const WallStart = int64(1_700_000_000) * int64(node.Second)
 
 // start launches a core unless one is already running under this name.
 func (s *sim) start(p *process) {

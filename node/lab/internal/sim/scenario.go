@@ -15,7 +15,7 @@ type Scenario struct {
 	Shows string
 
 	mutant     string        // The deliberate bug that the scenario exposes, or empty.
-	kind       string        // The checker that catches the mutant.
+	caughtBy       string        // The checker that catches the mutant.
 	length     node.Duration // The length in lease TTLs.
 	spares     int           // The number of spare hosts, which are switched off at first.
 	fixed      bool          // The members have a fixed list instead of state directories.
@@ -69,7 +69,7 @@ func safetyScenarios() []Scenario {
 			Shows:  "a holder loses the root, and switches to a leaf that has just restarted",
 			length: 6,
 			mutant: "StartingGrantsHolder",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  holderMovesToRestarted,
 		},
 	}
@@ -83,7 +83,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "a substituted member also gets a Release",
 			length: 1,
 			mutant: "NoReleaseOfReplaced",
-			kind:   "leftover",
+			caughtBy:   "leftover",
 			plays:  substitutedKeepsGrant,
 		},
 		{
@@ -91,7 +91,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "a waiter whose Grants are lost repeats its Request",
 			length: 2,
 			mutant: "QueuedIsFinal",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  waiterMissesGrants,
 		},
 		{
@@ -99,7 +99,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "a client that receives nothing stops renewing its grants",
 			length: 5,
 			mutant: "NoSilence",
-			kind:   "leftover",
+			caughtBy:   "leftover",
 			plays:  deafClientKeepsGrant,
 		},
 		{
@@ -107,7 +107,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "each member in turn is partitioned for longer than the lease TTL; the holder keeps the lock",
 			length: 6,
 			mutant: "NoProbes",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  membersPartitionedInTurn,
 		},
 		{
@@ -115,7 +115,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "a client that crashes each time it waits is skipped",
 			length: 1,
 			mutant: "DeadServed",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  waiterCrashes,
 		},
 		{
@@ -123,7 +123,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip",
 			length: 1,
 			mutant: "SuspectGranted",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  onlyWaiterDies,
 		},
 		{
@@ -131,7 +131,7 @@ func livenessScenarios() []Scenario {
 			Shows:  "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf",
 			length: 1,
 			mutant: "NoDetour",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  grantedCrashes,
 		},
 	}

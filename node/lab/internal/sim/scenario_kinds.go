@@ -10,7 +10,7 @@ func kindScenarios() []Scenario {
 			Shows: "two readers hold the lock together; " +
 				"a writer waits for both, and a later reader waits for the writer",
 			mutant: "SharesPassQueue",
-			kind:   "driver",
+			caughtBy:   "driver",
 			length: 1,
 			plays:  writerBetweenReaders,
 		},
@@ -19,7 +19,7 @@ func kindScenarios() []Scenario {
 			Shows: "a writer holds the lock while a waiting reader's node and the root restart; " +
 				"the reader is served next",
 			mutant: "ShareBesideLock",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			length: 1,
 			plays:  readerWaitsAcrossRestarts,
 		},
@@ -28,7 +28,7 @@ func kindScenarios() []Scenario {
 			Shows: "four callers want two slots while a holder's node and the waiters' nodes restart; " +
 				"the order is kept",
 			mutant: "OneSlotOnly",
-			kind:   "driver",
+			caughtBy:   "driver",
 			length: 2,
 			limit:  2,
 			plays:  semaphoreAcrossRestarts,
@@ -38,7 +38,7 @@ func kindScenarios() []Scenario {
 			Shows: "a writer waits for a slot's holder across a restart of the root, " +
 				"and a later caller waits although a slot is free",
 			mutant: "SlotsPassQueue",
-			kind:   "driver",
+			caughtBy:   "driver",
 			length: 2,
 			limit:  4,
 			plays:  writerBetweenSlots,
@@ -54,7 +54,7 @@ func kindScenarios() []Scenario {
 			Name:    "resigned",
 			Shows:   "all Releases of a leader are lost, and nobody waits; a watcher still sees that the lock is free",
 			mutant:  "WatchedNotValidated",
-			kind:    "driver",
+			caughtBy:    "driver",
 			length:  1,
 			watched: true,
 			plays:   leaderResignsUnheard,

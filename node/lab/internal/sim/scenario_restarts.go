@@ -19,7 +19,7 @@ func resumeScenarios() []Scenario {
 			Shows:   "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
 			length:  3,
 			mutant:  "NotDrained",
-			kind:    "driver",
+			caughtBy:    "driver",
 			members: 5,
 			plays:   allUpgraded,
 		},
@@ -28,7 +28,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "a waiter's node restarts; the waiter is still served first",
 			length: 1,
 			mutant: "PlaceNotSaved",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  waiterRestarts,
 		},
 		{
@@ -36,7 +36,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "a node shuts down before the holder is back from its restart; the lock stays held",
 			length: 2,
 			mutant: "UnclaimedReleased",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  stoppedAgain,
 		},
 		{
@@ -44,7 +44,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "an operator forces a lease whose holder is not back from a restart; the lock stays held",
 			length: 2,
 			mutant: "UnclaimedForced",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  forcedWhileUnclaimed,
 		},
 		{
@@ -52,7 +52,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "a holder does not come back after a restart; its lease ends at its deadline",
 			length: 2,
 			mutant: "UnclaimedRenewed",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  holderNeverReconnects,
 		},
 		{
@@ -60,7 +60,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "a holder's node resumes into a partition; its downtime counts against the lease",
 			length: 2,
 			mutant: "EchoesFresh",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  resumedIntoPartition,
 		},
 		{
@@ -68,7 +68,7 @@ func resumeScenarios() []Scenario {
 			Shows:  "the lock passes to the next caller of a node that has restarted; its token is higher",
 			length: 1,
 			mutant: "ProposalNotSaved",
-			kind:   "tokens",
+			caughtBy:   "tokens",
 			plays:  tokenAfterRestart,
 		},
 	}
@@ -82,7 +82,7 @@ func checkpointScenarios() []Scenario {
 			Shows:  "an older version runs between a clean stop and the next start; the checkpoint is too old by then",
 			length: 3,
 			mutant: "OldCheckpoint",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  rolledBack,
 		},
 		{
@@ -90,7 +90,7 @@ func checkpointScenarios() []Scenario {
 			Shows:      "a standalone node stops before it has written its startup wait; it saves no checkpoint",
 			length:     3,
 			mutant:     "CheckpointWithoutWait",
-			kind:       "exclusion",
+			caughtBy:       "exclusion",
 			standalone: true,
 			plays:      standaloneRolledBack,
 		},
@@ -99,7 +99,7 @@ func checkpointScenarios() []Scenario {
 			Shows:  "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait",
 			length: 3,
 			mutant: "CheckpointUsedTwice",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  crashAfterRestart,
 		},
 		{
@@ -107,7 +107,7 @@ func checkpointScenarios() []Scenario {
 			Shows:  "a member restarts cleanly during its startup wait, which continues",
 			length: 3,
 			mutant: "StartupWaitNotSaved",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  restartInStartupWait,
 		},
 		{
@@ -115,7 +115,7 @@ func checkpointScenarios() []Scenario {
 			Shows:  "a machine reboots after a clean stop; its checkpoint belongs to another clock",
 			length: 3,
 			mutant: "OtherClock",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  rebootAfterStop,
 		},
 	}

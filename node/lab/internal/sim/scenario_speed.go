@@ -11,7 +11,7 @@ func speedScenarios() []Scenario {
 			Shows:  "a client that locks repeatedly caches the lock until another client requests it",
 			length: 1,
 			mutant: "CacheNotReleased",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  cachedUntilRequested,
 		},
 		{
@@ -19,7 +19,7 @@ func speedScenarios() []Scenario {
 			Shows:  "a caller gets a cached lock during a partition; its deadline depends on the last replies",
 			length: 2,
 			mutant: "CachedBlindly",
-			kind:   "exclusion",
+			caughtBy:   "exclusion",
 			plays:  cachedDuringPartition,
 		},
 		{
@@ -27,7 +27,7 @@ func speedScenarios() []Scenario {
 			Shows:  "an unused cached lock is released",
 			length: 1,
 			mutant: "CachedForever",
-			kind:   "leftover",
+			caughtBy:   "leftover",
 			plays:  cachedButUnused,
 		},
 		{
@@ -35,7 +35,7 @@ func speedScenarios() []Scenario {
 			Shows:  "a lock is not cached while another node waits",
 			length: 1,
 			mutant: "CachedUnderContention",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  wantedWhileHeld,
 		},
 		{
@@ -43,7 +43,7 @@ func speedScenarios() []Scenario {
 			Shows:  "a lock that members consider held is not cached, because they would refuse a TryLock",
 			length: 1,
 			mutant: "CachedAsHeld",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  triedAfterOtherLabel,
 		},
 		{
@@ -51,7 +51,7 @@ func speedScenarios() []Scenario {
 			Shows:  "a TryLock reaches the members just before the holder's Release, and gets the lock",
 			length: 1,
 			mutant: "NoGrace",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  triedBeforeRelease,
 		},
 		{
@@ -60,7 +60,7 @@ func speedScenarios() []Scenario {
 				"it gets the lock after the next Validate",
 			length: 6,
 			mutant: "LostGrantNotPolled",
-			kind:   "driver",
+			caughtBy:   "driver",
 			plays:  grantsLostLate,
 		},
 	}

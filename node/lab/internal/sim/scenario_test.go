@@ -35,7 +35,7 @@ func TestScenariosCatchMutants(t *testing.T) {
 			// The check against the specification would end the run before the mutant does harm.
 			o := sc.Options(true)
 			o.NoSpec = true
-			if wantKind(t, Run(o, 0).Violation, sc.kind); t.Failed() {
+			if wantKind(t, Run(o, 0).Violation, sc.caughtBy); t.Failed() {
 				t.Log(Run(o, reportLines).Report())
 			}
 		})

@@ -12,7 +12,7 @@ func earlyTokenScenarios() []Scenario {
 			Shows:  "tokens arrive with the grants; the next lease of a cached lock commits its own",
 			length: 1,
 			mutant: "EarlyReused",
-			kind:   "tokens",
+			caughtBy:   "tokens",
 			plays:  earlyTokenIsCached,
 		},
 		{
@@ -20,7 +20,7 @@ func earlyTokenScenarios() []Scenario {
 			Shows:  "a member that grants a waiter accepts the holder's token; the holder waits for a granting member",
 			length: 1,
 			mutant: "CommitWithoutGrants",
-			kind:   "tokens",
+			caughtBy:   "tokens",
 			plays:  acceptorGrantsWaiter,
 		},
 		{
@@ -29,7 +29,7 @@ func earlyTokenScenarios() []Scenario {
 				"the proposal is not used",
 			length:  1,
 			mutant:  "EarlyWithoutTree",
-			kind:    "tokens",
+			caughtBy:    "tokens",
 			members: 5,
 			plays:   majorityAcceptsEarly,
 		},
@@ -39,7 +39,7 @@ func earlyTokenScenarios() []Scenario {
 				"the proposal is not used",
 			length:  2,
 			mutant:  "EarlyWithoutMajority",
-			kind:    "tokens",
+			caughtBy:    "tokens",
 			members: 5,
 			plays:   treeAcceptsEarly,
 		},
@@ -49,7 +49,7 @@ func earlyTokenScenarios() []Scenario {
 				"unsettled voters refuse an early proposal",
 			length:     2,
 			mutant:     "EarlyUnsettled",
-			kind:       "tokens",
+			caughtBy:       "tokens",
 			members:    5,
 			membership: true,
 			plays:      earlyUnderNextVersion,
@@ -60,7 +60,7 @@ func earlyTokenScenarios() []Scenario {
 				"the token is not committed",
 			length:     2,
 			mutant:     "CommitWithoutVotes",
-			kind:       "tokens",
+			caughtBy:       "tokens",
 			members:    5,
 			membership: true,
 			plays:      earlyUnderPreviousVersion,
@@ -68,8 +68,8 @@ func earlyTokenScenarios() []Scenario {
 	}
 }
 
-// announce makes a node request the lock with an early proposal.
-func (s *script) announce(when node.Duration, letter rune) {
+// lockWithEarlyToken makes a node request the lock with an early proposal.
+func (s *script) lockWithEarlyToken(when node.Duration, letter rune) {
 	s.lockWith(when, s.index(letter), node.CallOptions{Token: true})
 }
 
@@ -84,7 +84,7 @@ func (s *script) finishWithToken(when node.Duration, letter rune) {
 func earlyTokenIsCached(s *script) {
 	s.loseMessages(0, 340, node.MsgCommit, "x", "abc")
 	for i := range node.Duration(9) {
-		s.announce(100+30*i, 'x')
+		s.lockWithEarlyToken(100+30*i, 'x')
 		s.finishWithToken(105+30*i, 'x')
 	}
 }
@@ -95,7 +95,7 @@ func acceptorGrantsWaiter(s *script) {
 	s.separate(-1000, 1000, "y", "a")
 	s.loseMessages(0, 1000, node.MsgRequest, "x", "c")
 	s.lock(100, firstClient)
-	s.announce(110, 'y')
+	s.lockWithEarlyToken(110, 'y')
 	s.separate(120, 300, "x", "b")
 	s.token(130, firstClient)
 	s.unlock(300, firstClient)
@@ -108,7 +108,7 @@ func majorityAcceptsEarly(s *script) {
 	s.loseMessages(0, 1000, node.MsgRequest, "x", "abc")
 	s.separate(0, 1000, "y", "de")
 	s.lock(100, firstClientOfFive)
-	s.announce(110, 'y')
+	s.lockWithEarlyToken(110, 'y')
 	s.finishWithToken(250, 'x')
 	s.finishWithToken(900, 'y')
 }
@@ -119,9 +119,9 @@ func treeAcceptsEarly(s *script) {
 	s.separate(-1000, 2000, "x", "de")
 	s.loseMessages(0, 700, node.MsgRequest, "y", "abc")
 	s.lock(0, firstClientOfFive)
-	s.announce(600, 'y')
+	s.lockWithEarlyToken(600, 'y')
 	s.unlock(605, firstClientOfFive)
-	s.announce(610, 'x')
+	s.lockWithEarlyToken(610, 'x')
 	s.finishWithToken(620, 'x')
 	s.finishWithToken(1500, 'y')
 }
@@ -137,7 +137,7 @@ func earlyUnderNextVersion(s *script) {
 	s.keepUnaware(0, 650, "ce")
 	s.lock(50, firstClientOfFive)
 	s.give(100, "abd", "abcd", byReload)
-	s.announce(550, 'y')
+	s.lockWithEarlyToken(550, 'y')
 	s.finishWithToken(600, 'x')
 	s.finishWithToken(1500, 'y')
 }
@@ -152,7 +152,7 @@ func earlyUnderPreviousVersion(s *script) {
 	s.loseMessages(0, 2000, node.MsgCommit, "x", "e")
 	s.keepUnaware(0, 2000, "e")
 	s.lock(0, firstClientOfFive)
-	s.announce(100, 'y')
+	s.lockWithEarlyToken(100, 'y')
 	s.give(150, "abcd", "abcd", byReload)
 	s.token(650, firstClientOfFive)
 	s.unlock(700, firstClientOfFive)

@@ -24,7 +24,7 @@ func valueScenarios() []Scenario {
 	for i := range all {
 		all[i].values = true
 		all[i].membership = true
-		all[i].kind = "values"
+		all[i].caughtBy = "values"
 	}
 	return all
 }

@@ -253,7 +253,7 @@ func describeKey(k value.Key) string {
 func describeValue(v value.Value) string {
 	text := cmp.Or(strings.TrimSpace(v.Data), "none")
 	if v.Expires != 0 {
-		text += " until " + seconds(node.Duration(v.Expires-wallStart))
+		text += " until " + seconds(node.Duration(v.Expires-WallStart))
 	}
 	return text
 }
