@@ -24,8 +24,8 @@ func TestR56_StepsDoNotGrowWithTheLocks(t *testing.T) {
 	}
 }
 
-// longestStep returns the cost of the most expensive step during the disturbances. Both runs take
-// the same steps, so the lower cost of each step has less of the machine's noise.
+// longestStep returns the cost of the most expensive step during the disturbances. It runs the same
+// steps twice, and takes the lower cost of each step, which has less of the machine's noise.
 func longestStep(t *testing.T, locks int) time.Duration {
 	t.Helper()
 	first, second := stepCosts(t, locks), stepCosts(t, locks)

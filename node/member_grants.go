@@ -234,7 +234,7 @@ func (mb *member) grantFromQueue(l *lockState) {
 	switch {
 	case !mb.needsPoll(l):
 		mb.env.timers.stop(l)
-	case granted, l.pos == 0:
+	case granted, !l.isSet():
 		mb.env.timers.set(l, mb.env.now.Add(mb.env.timing.retry))
 	}
 }

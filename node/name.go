@@ -27,7 +27,7 @@ const (
 	RoleLock  Role = iota // The lock itself, which an exclusive caller requests.
 	RoleShare             // One reader's share of the lock (R57).
 	RoleSlot              // One slot of a semaphore (R59).
-	RoleTurn             // The lock at which the callers of a semaphore wait for their turn (R59).
+	RoleTurn              // The lock at which the callers of a semaphore wait for their turn (R59).
 )
 
 // String returns the word that stands for the role in an internal name.

@@ -4,7 +4,8 @@ import "cmp"
 
 // These constants bound lock caching (R51).
 const (
-	// The most locks that one node caches. It keeps all clients together below Limits.Locks.
+	// The most locks that one node caches. It is so low that the cached locks of all clients cannot
+	// fill a member's table of locks.
 	maxCached  = 64
 	maxStreaks = 1024 // The most locks for which a node counts consecutive uncontended requests.
 )
@@ -22,12 +23,12 @@ type lockCache struct {
 // cacheState decides whether the lock of a request may be cached, and for how long (R51).
 type cacheState struct {
 	holderKnown bool    // A member was notified that the request holds the lock.
-	reused    bool    // A Lock call has reused the grants of an earlier call.
-	until     Instant // When the cached lock is released.
+	reused      bool    // A Lock call has reused the grants of an earlier call.
+	until       Instant // When the cached lock is released.
 }
 
-// streakKey stands for the name of a lock in the streaks. A name would keep alive the caller's
-// memory that it is part of, such as a request line. A collision only caches a lock too early.
+// streakKey hashes the name of a lock. A string as the key would keep the buffer alive from which
+// the caller has sliced the name. A collision only caches a lock too early.
 func streakKey(lock string) hash {
 	h := newHash()
 	h.text(lock)

@@ -20,6 +20,8 @@ type timerOwner interface {
 
 func (t *timer) slot() *timer { return t }
 
+func (t *timer) isSet() bool { return t.pos > 0 }
+
 // timers holds the timers that are set, ordered by their due time.
 type timers struct {
 	heap timerHeap
@@ -29,14 +31,14 @@ type timers struct {
 // set schedules the owner's timer, and replaces any earlier setting.
 func (h *timers) set(owner timerOwner, at Instant) {
 	t := owner.slot()
-	if t.pos > 0 && t.at == at {
+	if t.isSet() && t.at == at {
 		return
 	}
 	h.seq++
 	t.at = at
 	t.seq = h.seq
 	t.owner = owner
-	if t.pos == 0 {
+	if !t.isSet() {
 		heap.Push(&h.heap, t)
 	} else {
 		h.heap[t.pos-1] = heapEntry{at, t.seq, t}
@@ -46,14 +48,14 @@ func (h *timers) set(owner timerOwner, at Instant) {
 
 // setEarlier schedules the owner's timer unless the timer is already set to fire sooner.
 func (h *timers) setEarlier(owner timerOwner, at Instant) {
-	if t := owner.slot(); t.pos == 0 || at < t.at {
+	if t := owner.slot(); !t.isSet() || at < t.at {
 		h.set(owner, at)
 	}
 }
 
 // stop cancels the owner's timer if it is set.
 func (h *timers) stop(owner timerOwner) {
-	if t := owner.slot(); t.pos > 0 {
+	if t := owner.slot(); t.isSet() {
 		heap.Remove(&h.heap, t.pos-1)
 	}
 }

@@ -14,6 +14,7 @@ type window struct {
 	lock     string // The only lock to show, or empty for all locks.
 	minor    bool   // Routine events such as heartbeats are included.
 	rows     int    // The maximum number of rows.
+	teach    bool   // Labels also show timestamps and all votes.
 	last     bool   // The last rows are shown instead of the first ones.
 }
 
@@ -107,13 +108,29 @@ func sign(m *sim.Mark) rune {
 func (c *collector) message(mark *sim.Mark) string {
 	label := mark.Message.String()
 	if mark.Kind == sim.MarkLost {
-		label += " LOST (" + mark.Text + ")"
+		label += " DROPPED (" + mark.Text + ")"
 	}
 	if mark.Message.Type.FromMember() && mark.Message.Vote == node.VoteMajority {
 		label += ", votes majority"
+	}
+	if c.teach {
+		label += lesson(mark.Message)
 	}
 	if mark.Age >= c.ttl/16 {
 		label += fmt.Sprintf(", sent %.2fT ago", float64(mark.Age)/float64(c.ttl))
 	}
 	return label
+}
+
+// lesson returns the fields of a message that a transcript shows in addition to its usual label.
+func lesson(m *node.Message) string {
+	switch {
+	case m.Type == node.MsgRequest && !m.Holding && m.Token == 0:
+		return fmt.Sprintf(", timestamp %.3f", float64(int64(m.RequestTime)-sim.WallStart)/float64(node.Second))
+	case m.Type == node.MsgKeepAliveAck && m.Vote == node.VoteTree:
+		return ", votes tree"
+	case m.Type == node.MsgKeepAliveAck && m.Vote == node.VoteNone:
+		return ", no vote"
+	}
+	return ""
 }

@@ -186,8 +186,8 @@ func (r *replay) legend(ttl node.Duration) string {
 	g := r.glyphs()
 	return fmt.Sprintf("T is %v. Lanes: "+
 		"%c runs, %c holds a lock, %c paused, %c paused and holds until its deadline, empty: down.\n"+
-		"Arrows: > < delivered, x lost; #: the requester's id, n: grant number. Signs: "+
-		"A acquired, T token, L lost, F failed, * other.",
+		"Arrows: > < delivered, x dropped. Labels: #1 is a request's number, and n1 is a grant's number.\n"+
+		"Signs: A acquired, T token, L lost, F failed, * other.",
 		time.Duration(ttl), g.lanes[laneUp], g.lanes[laneHolds], g.lanes[lanePaused], g.lanes[lanePausedHolds])
 }
 

@@ -27,7 +27,7 @@ type scenarioFlags struct {
 }
 
 // transcriptWidth is the width of a transcript, in columns.
-const transcriptWidth = 125
+const transcriptWidth = 140
 
 // ownMutant is the value of --mutant without a name.
 const ownMutant = "own"
@@ -93,6 +93,7 @@ func (f *scenarioFlags) play(out io.Writer, name string) error {
 	fmt.Fprintf(out, "%s: %s\n", sc.Name, sc.Shows)
 	if script := sc.Script(); script != nil {
 		f.width = transcriptWidth
+		f.teach = true
 		fmt.Fprintf(out, "\n%s\nScript:\n    %s\n\n", drawTree(&o), strings.Join(script, "\n    "))
 	}
 	f.show(out, run)

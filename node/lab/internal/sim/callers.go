@@ -36,6 +36,7 @@ type call struct {
 	try        bool           // The call is a TryLock.
 	canceled   bool           // The caller has canceled the call.
 	holds      bool
+	lost       bool // The core has reported the loss of the lease.
 	started    moment
 	acquired   moment
 	probe      bool // The call is part of the final check that no member has kept a grant.
@@ -404,6 +405,7 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		s.finish(c)
 	case node.EventLost:
 		s.stats.Lost++
+		c.lost = true
 		if e.Loss == node.LossForced {
 			s.stats.Forced++
 		}

@@ -41,6 +41,7 @@
 //	repair.go                the phase in which the cluster must reach the final list
 //	duplicates.go            two processes under one name
 //	scenario*.go             scripted runs
+//	script*.go               the actions and assertions of their scripts
 //	insertion.go             restarts at every step of a scenario
 //	check_spec*.go           the check of each step against package spec
 //	check_*.go               the other checkers, one in each file

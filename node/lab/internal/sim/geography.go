@@ -42,7 +42,7 @@ type geography struct {
 
 func newGeography(o Options) *geography {
 	sites := max(1, o.Geography.Sites)
-	g := &geography{opt: o.Geography, rand: rand.New(rand.NewPCG(o.Seed, 15)), positions: make([]node.Duration, sites)}
+	g := &geography{opt: o.Geography, rand: newStream(o.Seed, 15), positions: make([]node.Duration, sites)}
 	for range sites {
 		g.delays = append(g.delays, make([]node.Duration, sites))
 	}

@@ -12,7 +12,7 @@ import (
 func TestPersistentFaultExemptsOnlyNodesWithoutAMajority(t *testing.T) {
 	const end = 9000
 	partition := func(s *script) { s.separate(0, end, "a", "bx") }
-	mute := func(s *script) { s.partition(0, end, s.index('b'), s.index('a'), false) }
+	mute := func(s *script) { s.blockOneWay(0, end, s.index('b'), s.index('a')) }
 	slow := func(s *script) { s.each(2000, "c", func(p *process) { s.injector.slowDown(p, 0) }) }
 	for name, tt := range map[string]struct {
 		fault          func(*script)

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -14,7 +13,7 @@ import (
 // sample returns up to n of a scenario's insertions, in an order that the seed determines.
 func sample(sc *Scenario, n int, seed uint64) []Insertion {
 	all := sc.insertions()
-	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	newStream(seed, 0).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:min(n, len(all))]
 }
 

@@ -23,7 +23,7 @@ type network struct {
 }
 
 func newNetwork(o Options) *network {
-	return &network{opt: o.Net, rand: rand.New(rand.NewPCG(o.Seed, 17))}
+	return &network{opt: o.Net, rand: newStream(o.Seed, 17)}
 }
 
 // grow makes room for one more machine.

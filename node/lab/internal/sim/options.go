@@ -123,7 +123,7 @@ type FaultOptions struct {
 // FromSeed derives the options of a run from a seed. Each seed enables only a subset of the fault
 // kinds (swarm testing), which reaches deeper states than enabling all kinds in every run.
 func FromSeed(seed uint64) Options {
-	r := rand.New(rand.NewPCG(seed, 1))
+	r := newStream(seed, 1)
 	o := Options{
 		Seed:      seed,
 		Members:   pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),

@@ -56,7 +56,7 @@ func Profiles() map[string]func(*Options) {
 // drawProfile applies a random profile or none, and first shrinks the cluster in most seeds. The
 // replay command names both choices, so it stays valid when profiles are added.
 func drawProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 100))
+	r := newStream(o.Seed, 100)
 	if chance(r, 0.85) {
 		o.Shrink()
 	} else if chance(r, 0.2) { // Most profiles limit the members, so deep trees need seeds without one.
@@ -87,7 +87,7 @@ func weight(profile string) int {
 // RestingProfile gives the callers of another profile long pauses. Clients then rest (R71) while
 // faults and changes happen, and wake with an outdated view.
 func RestingProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 71))
+	r := newStream(o.Seed, 71)
 	o.Members = min(o.Members, 7)
 	Profiles()[pick(r, "", "", "membership", "orderly", "clean", "values", "kinds", "votes", "tokens", "tries", "")](o)
 	o.Profile = "resting"
@@ -96,7 +96,7 @@ func RestingProfile(o *Options) {
 
 // TTLsProfile adds calls with their own TTLs to another profile (R72).
 func TTLsProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 72))
+	r := newStream(o.Seed, 72)
 	o.Members = min(o.Members, 7)
 	base := pick(r, "", "", "membership", "orderly", "clean", "values", "kinds", "votes", "tokens", "restarts",
 		"pauses", "late", "handoffs")
@@ -215,7 +215,7 @@ func DriftProfile(o *Options) {
 // that a vote expires soon after it has arrived. A few nodes compete for one lock, and little
 // jitter keeps their timers in phase.
 func DistantProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 26))
+	r := newStream(o.Seed, 26)
 	ttl := o.TTL
 	o.Profile = "distant"
 	o.Members = pick(r, 3, 5, 7, 7)
@@ -262,7 +262,7 @@ func DelaysProfile(o *Options) {
 // and leases last for a long time. Replies from earlier sessions and incarnations then reach a
 // holder. Half of the seeds add such messages to the faults of another profile.
 func LateMessagesProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 6))
+	r := newStream(o.Seed, 6)
 	ttl := o.TTL
 	if chance(r, 0.5) {
 		o.Members = min(o.Members, 7)
@@ -340,7 +340,7 @@ func ForceProfile(o *Options) {
 // waiters crash in fast loops.
 func LimitsProfile(o *Options) {
 	o.Profile = "limits"
-	r := rand.New(rand.NewPCG(o.Seed, 7))
+	r := newStream(o.Seed, 7)
 	ttl := o.TTL
 	o.Members = 3 + 2*(o.Members%2)
 	o.Clients = 1 + o.Clients%3
@@ -376,7 +376,7 @@ func CrowdsProfile(o *Options) {
 // MembershipProfile has operators who follow no rules change a cluster of up to seven hosts. A
 // third of the seeds add clean restarts, and a sixth add cached locks.
 func MembershipProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 8))
+	r := newStream(o.Seed, 8)
 	addOperators(o)
 	if chance(r, 1.0/3) {
 		o.Restart = drawRestarts(r, o.TTL)
@@ -392,7 +392,7 @@ func MembershipProfile(o *Options) {
 // drawn. The others have partitions and crashes, or wrong wall clocks and a token for every lease,
 // or only the faults that the operators cause.
 func addOperators(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 3))
+	r := newStream(o.Seed, 3)
 	ttl := o.TTL
 	o.Members = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5)
 	o.Clients = 1 + r.IntN(2)
@@ -453,7 +453,7 @@ func addOperators(o *Options) {
 // FoundingProfile has operators call Init at any member and at any time, while they wipe
 // directories. The peers never change, and the faults do not wait for the founding.
 func FoundingProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 103))
+	r := newStream(o.Seed, 103)
 	addOperators(o)
 	o.Profile = "founding"
 	o.Faulty = 12 * o.TTL
@@ -472,7 +472,7 @@ func FoundingProfile(o *Options) {
 // OrderlyProfile has operators change the members as the guide says, without faults. No lease may
 // be lost, and every change must complete.
 func OrderlyProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 9))
+	r := newStream(o.Seed, 9)
 	ttl := o.TTL
 	addOperators(o)
 	o.Profile = "orderly"
@@ -515,7 +515,7 @@ func drawRestarts(r *rand.Rand, ttl node.Duration) RestartOptions {
 // In a quarter of the seeds the members change. In one seed of twelve there are no faults, and the
 // nodes restart one at a time.
 func CleanRestartsProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 4))
+	r := newStream(o.Seed, 4)
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
 	if o.Members+o.Clients == 1 {
@@ -554,7 +554,7 @@ func SavedVotesProfile(o *Options) {
 // CachedProfile modifies another profile so that one caller locks constantly and the others rarely,
 // which makes nodes cache locks (R51). Half of the seeds use eager caching.
 func CachedProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 5))
+	r := newStream(o.Seed, 5)
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
 	Profiles()[pick(r, "", "", "", "membership", "orderly", "clean", "clean", "tokens", "restarts", "restarts", "votes",
@@ -597,7 +597,7 @@ func addCaching(r *rand.Rand, o *Options) {
 // ValuesProfile adds values to another profile. In half of the seeds the members change, and hosts
 // are wiped. Some seeds break the lock, and some have enough values to fill several pages.
 func ValuesProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 10))
+	r := newStream(o.Seed, 10)
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
 	base := pick(r, "membership", "membership", "membership", "membership", "membership", "orderly",
@@ -650,7 +650,7 @@ func ValuesProfile(o *Options) {
 // KindsProfile adds readers, semaphores, callers of several locks and watchers to another profile.
 // The members change in about half of the seeds, and nodes restart cleanly in about half.
 func KindsProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 12))
+	r := newStream(o.Seed, 12)
 	ttl := o.TTL
 	o.Members = min(o.Members, 5)
 	Profiles()[pick(r, "membership", "membership", "membership", "membership", "orderly", "clean", "clean", "clean",
@@ -687,7 +687,7 @@ func KindsProfile(o *Options) {
 // SteadyProfile makes a steady crowd of readers or of callers of a semaphore compete with a few
 // other callers, without faults. Nobody may starve.
 func SteadyProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 13))
+	r := newStream(o.Seed, 13)
 	ttl := o.TTL
 	CrowdsProfile(o)
 	o.Profile = "steady"
@@ -705,7 +705,7 @@ func SteadyProfile(o *Options) {
 
 // HandoffsProfile adds planned handoffs to another profile, and continues them without faults.
 func HandoffsProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 16))
+	r := newStream(o.Seed, 16)
 	ttl := o.TTL
 	o.Members = min(o.Members, 7)
 	Profiles()[pick(r, "", "", "crowds", "crowds", "membership", "clean", "cached", "kinds", "force", "delays",
@@ -720,7 +720,7 @@ func HandoffsProfile(o *Options) {
 // GeographyProfile spreads the nodes of another profile over sites with unequal delays, while most
 // callers announce and request fencing tokens. Its runs are short.
 func GeographyProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 14))
+	r := newStream(o.Seed, 14)
 	ttl := o.TTL
 	o.Members = pick(r, 3, 4, 5, 5, 5, 7)
 	Profiles()[pick(r, "", "", "tokens", "tokens", "fixed", "votes", "votes", "membership", "membership", "membership",

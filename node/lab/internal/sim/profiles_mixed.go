@@ -9,7 +9,7 @@ import (
 // SlowLinksProfile ends a short run of another profile with slow links, which must not keep the
 // other nodes from acquiring locks.
 func SlowLinksProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 18))
+	r := newStream(o.Seed, 18)
 	o.Members = pick(r, 3, 3, 4, 5, 5, 7, 7, 9)
 	Profiles()[pick(r, "", "", "", "kinds", "kinds", "values", "cached", "ttls", "geography", "mixed")](o)
 	o.Profile = "slow"
@@ -22,7 +22,7 @@ func SlowLinksProfile(o *Options) {
 // TurnoverProfile uses tokens and values under more names than the members' tables have room for,
 // so that the members keep evicting high-water marks (R32).
 func TurnoverProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 32))
+	r := newStream(o.Seed, 32)
 	ValuesProfile(o)
 	o.Profile = "turnover"
 	o.Faulty = min(o.Faulty, 12*o.TTL)
@@ -42,7 +42,7 @@ func TurnoverProfile(o *Options) {
 // to another profile: readers and semaphores, handoffs, clean restarts, cached locks, resting
 // clients, very late messages, slow links, and calls with their own TTLs.
 func MixedProfile(o *Options) {
-	r := rand.New(rand.NewPCG(o.Seed, 99))
+	r := newStream(o.Seed, 99)
 	o.Members = min(o.Members, 5)
 	Profiles()[pick(r, "values", "values", "values", "kinds", "membership", "clean", "cached", "limits", "late",
 		"duplicates", "reboots", "drift", "force")](o)

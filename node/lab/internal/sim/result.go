@@ -188,7 +188,7 @@ type Result struct {
 // replays it.
 func (r *Result) Report() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v\n%v\n", r.Options, r.Stats)
+	fmt.Fprintf(&b, "%v\n%v\n%v\n", r.Violation, r.Options, r.Stats)
 	for _, line := range r.Trace {
 		b.WriteString(line + "\n")
 	}

@@ -15,7 +15,7 @@ type Scenario struct {
 	Shows string
 
 	mutant     string        // The deliberate bug that the scenario exposes, or empty.
-	caughtBy       string        // The checker that catches the mutant.
+	caughtBy   string        // The checker that catches the mutant.
 	length     node.Duration // The length in lease TTLs.
 	spares     int           // The number of spare hosts, which are switched off at first.
 	fixed      bool          // The members have a fixed list instead of state directories.
@@ -65,12 +65,12 @@ func safetyScenarios() []Scenario {
 			plays:  tokenCommittedByPredecessor,
 		},
 		{
-			Name:   "restarted",
-			Shows:  "a holder loses the root, and switches to a leaf that has just restarted",
-			length: 6,
-			mutant: "StartingGrantsHolder",
-			caughtBy:   "exclusion",
-			plays:  holderMovesToRestarted,
+			Name:     "restarted",
+			Shows:    "a holder loses the root, and switches to a leaf that has just restarted",
+			length:   6,
+			mutant:   "StartingGrantsHolder",
+			caughtBy: "exclusion",
+			plays:    holderMovesToRestarted,
 		},
 	}
 }
@@ -79,60 +79,60 @@ func safetyScenarios() []Scenario {
 func livenessScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:   "substitute",
-			Shows:  "a substituted member also gets a Release",
-			length: 1,
-			mutant: "NoReleaseOfReplaced",
-			caughtBy:   "leftover",
-			plays:  substitutedKeepsGrant,
+			Name:     "substitute",
+			Shows:    "a substituted member also gets a Release",
+			length:   1,
+			mutant:   "NoReleaseOfReplaced",
+			caughtBy: "leftover",
+			plays:    substitutedKeepsGrant,
 		},
 		{
-			Name:   "lostgrant",
-			Shows:  "a waiter whose Grants are lost repeats its Request",
-			length: 2,
-			mutant: "QueuedIsFinal",
-			caughtBy:   "driver",
-			plays:  waiterMissesGrants,
+			Name:     "lostgrant",
+			Shows:    "a waiter whose Grants are lost repeats its Request",
+			length:   2,
+			mutant:   "QueuedIsFinal",
+			caughtBy: "driver",
+			plays:    waiterMissesGrants,
 		},
 		{
-			Name:   "deaf",
-			Shows:  "a client that receives nothing stops renewing its grants",
-			length: 5,
-			mutant: "NoSilence",
-			caughtBy:   "leftover",
-			plays:  deafClientKeepsGrant,
+			Name:     "deaf",
+			Shows:    "a client that receives nothing stops renewing its grants",
+			length:   5,
+			mutant:   "NoSilence",
+			caughtBy: "leftover",
+			plays:    deafClientKeepsGrant,
 		},
 		{
-			Name:   "flap",
-			Shows:  "each member in turn is partitioned for longer than the lease TTL; the holder keeps the lock",
-			length: 6,
-			mutant: "NoProbes",
-			caughtBy:   "driver",
-			plays:  membersPartitionedInTurn,
+			Name:     "flap",
+			Shows:    "each member in turn is partitioned for longer than the lease TTL; the holder keeps the lock",
+			length:   6,
+			mutant:   "NoProbes",
+			caughtBy: "driver",
+			plays:    membersPartitionedInTurn,
 		},
 		{
-			Name:   "crashloop",
-			Shows:  "a client that crashes each time it waits is skipped",
-			length: 1,
-			mutant: "DeadServed",
-			caughtBy:   "driver",
-			plays:  waiterCrashes,
+			Name:     "crashloop",
+			Shows:    "a client that crashes each time it waits is skipped",
+			length:   1,
+			mutant:   "DeadServed",
+			caughtBy: "driver",
+			plays:    waiterCrashes,
 		},
 		{
-			Name:   "deadwaiter",
-			Shows:  "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip",
-			length: 1,
-			mutant: "SuspectGranted",
-			caughtBy:   "driver",
-			plays:  onlyWaiterDies,
+			Name:     "deadwaiter",
+			Shows:    "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip",
+			length:   1,
+			mutant:   "SuspectGranted",
+			caughtBy: "driver",
+			plays:    onlyWaiterDies,
 		},
 		{
-			Name:   "detour",
-			Shows:  "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf",
-			length: 1,
-			mutant: "NoDetour",
-			caughtBy:   "driver",
-			plays:  grantedCrashes,
+			Name:     "detour",
+			Shows:    "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf",
+			length:   1,
+			mutant:   "NoDetour",
+			caughtBy: "driver",
+			plays:    grantedCrashes,
 		},
 	}
 }
@@ -185,20 +185,14 @@ const (
 // scenarioNodes is the highest number of nodes in a scenario.
 const scenarioNodes = 9
 
-// These constants number the nodes of a scenario with five members, after the members 0 to 4.
+// These constants number the nodes of a scenario with five members. The root and its leaf lastOfFive
+// are a tree quorum.
 const (
-	firstClientOfFive = 5 + iota
+	rootOfFive = 3 + iota
+	lastOfFive
+	firstClientOfFive
 	secondClientOfFive
 )
-
-// script schedules the events of a scenario. Its times are milliseconds after ScenarioStart.
-type script struct {
-	*sim
-	made [scenarioNodes]*call // The latest call of each node.
-	// The calls that wait for their node to come back from a restart, in the order of the script.
-	postponed   [scenarioNodes][]func()
-	description []scriptLine // The actions in words.
-}
 
 // ScenarioStart is the time by which the cluster has fully started.
 const ScenarioStart = 3 * node.Second
@@ -224,136 +218,6 @@ func (s *sim) perform(sc *Scenario) {
 	script.at(1000*sc.length, script.finishScenario)
 }
 
-// at schedules f.
-func (s *script) at(when node.Duration, f func()) {
-	s.events.put(event{at: s.moment(when), kind: eventDo, do: f})
-}
-
-// moment converts a time of the script to a time of the run.
-func (s *script) moment(when node.Duration) moment {
-	return moment(ScenarioStart).add(when * s.opt.TTL / 1000)
-}
-
-// expect schedules a check of the scenario's outcome. An inserted restart may change the outcome,
-// so it cancels the remaining checks of the script. The safety checkers still apply.
-func (s *script) expect(when node.Duration, check func()) {
-	s.at(when, func() {
-		if !s.inserted() {
-			check()
-		}
-	})
-}
-
-// call schedules a call of a node's application. The call waits while the node is down, and while
-// the application is reconnecting.
-func (s *script) call(when node.Duration, who int, f func()) {
-	s.at(when, func() {
-		s.postponed[who] = append(s.postponed[who], f)
-		if len(s.postponed[who]) == 1 {
-			s.makeCalls(who)
-		}
-	})
-}
-
-// makeCalls makes the postponed calls of a node as soon as that is possible.
-func (s *script) makeCalls(who int) {
-	p := s.procs[who]
-	if p.core == nil || slices.ContainsFunc(p.slots, func(x slot) bool { return x.call != nil && x.call.unclaimed }) {
-		s.after(s.opt.TTL/100, func() { s.makeCalls(who) })
-		return
-	}
-	for _, f := range s.postponed[who] {
-		f()
-	}
-	s.postponed[who] = nil
-}
-
-// lock makes a node request the lock and hold it until unlock.
-func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
-
-func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
-	s.describe(when, "%s calls Lock", s.name(who))
-	s.call(when, who, func() { s.callers.ask(s.newCall(who, s.lockNames[0]), opt) })
-}
-
-// newCall returns a call of a node whose end the script decides.
-func (s *script) newCall(who int, lock string) *call {
-	p := s.procs[who]
-	p.slots = append(p.slots, slot{last: true})
-	c := s.callers.newCall(p, len(p.slots)-1, lock)
-	c.scripted = true
-	c.resumable = s.opt.Restart.Resumable > 0
-	s.made[who] = c
-	return c
-}
-
-// unlock ends the lease of a node's latest call. If an inserted restart has delayed that lease, the
-// caller unlocks soon after it acquires the lock, so that the other callers still get their turn.
-func (s *script) unlock(when node.Duration, who int) {
-	s.describe(when, "%s calls Unlock", s.name(who))
-	s.call(when, who, func() {
-		c := s.made[who]
-		c.scripted = c.holds || !s.inserted()
-		s.callers.unlock(c)
-	})
-}
-
-// holds asserts that a node holds the lock at the given time.
-func (s *script) holds(when node.Duration, who int) {
-	s.expect(when, func() {
-		if c := s.made[who]; !c.holds || s.callers.calls[c.id] != c {
-			s.fail("%s does not hold the lock", s.procs[who].name)
-		}
-	})
-}
-
-// token requests the fencing token of a node's latest call. If an inserted restart has delayed the
-// lease, the caller requests the token before it unlocks.
-func (s *script) token(when node.Duration, who int) {
-	s.describe(when, "%s asks for its fencing token", s.name(who))
-	s.call(when, who, func() {
-		c := s.made[who]
-		c.wantsToken = !c.holds && s.inserted()
-		s.callers.requestToken(c)
-	})
-}
-
-// partition blocks the link from a to b, or both directions, for an interval.
-func (s *script) partition(from, to node.Duration, a, b int, both bool) {
-	s.at(from, func() {
-		links := oneWay
-		if both {
-			links = bothWays
-		}
-		s.sim.injector.partitionFor((to-from)*s.opt.TTL/1000, links(s.procs[a], s.procs[b]))
-	})
-}
-
-// split partitions some nodes from all others for an interval.
-func (s *script) split(from, to node.Duration, who ...int) {
-	s.describe(from, "until %s, %s is partitioned from all other nodes", s.seconds(to), s.name(who...))
-	s.at(from, func() {
-		var side []*process
-		for _, i := range who {
-			side = append(side, s.procs[i])
-		}
-		s.injector.split((to-from)*s.opt.TTL/1000, side)
-	})
-}
-
-// restart crashes and restarts a process, and sets its wall clock back.
-func (s *script) restart(when node.Duration, who int, back node.Duration) {
-	s.describe(when, "%s crashes, and starts again at once", s.name(who))
-	s.at(when, func() {
-		p := s.procs[who]
-		s.stop(p, "CRASHES")
-		s.made[who] = nil
-		s.postponed[who] = nil
-		p.wallOff -= back
-		s.start(p)
-	})
-}
-
 // In handoffToWaiter, the second client requests the lock while the first one holds it.
 func handoffToWaiter(s *script) {
 	s.lock(100, firstClient)
@@ -367,7 +231,7 @@ func handoffToWaiter(s *script) {
 func holderIsPartitioned(s *script) {
 	s.lock(100, firstClient)
 	for member := range firstClient {
-		s.partition(300, 3000, firstClient, member, true)
+		s.partition(300, 3000, firstClient, member)
 	}
 	s.lock(400, secondClient)
 	s.unlock(2500, secondClient)
@@ -378,7 +242,7 @@ func holderIsPartitioned(s *script) {
 func majorityTakesOver(s *script) {
 	s.lock(100, firstClientOfFive)
 	s.token(150, firstClientOfFive)
-	s.split(200, 1600, 3, 4)
+	s.split(200, 1600, rootOfFive, lastOfFive)
 	s.lock(300, secondClientOfFive)
 	s.unlock(400, firstClientOfFive)
 	s.token(1400, secondClientOfFive)
@@ -389,14 +253,14 @@ func majorityTakesOver(s *script) {
 // restarted. The leaf's earlier grant is still valid for another client, which lacks only the root.
 // The root has restarted too, and its startup wait ends first.
 func holderMovesToRestarted(s *script) {
-	s.partition(400, 1125, firstClient, leafC, true) // The client uses the root and the other leaf.
-	s.partition(400, 900, secondClient, leafA, true)
-	s.partition(1600, 4000, secondClient, leafA, true)
+	s.partition(400, 1125, firstClient, leafC) // The client uses the root and the other leaf.
+	s.partition(400, 900, secondClient, leafA)
+	s.partition(1600, 4000, secondClient, leafA)
 	s.lock(700, firstClient)
 	s.lock(720, secondClient)
-	s.partition(755, 2400, firstClient, root, true) // The holder cannot reclaim its grant.
-	s.restart(760, root, 0)
-	s.restart(1120, leafC, 0)
+	s.partition(755, 2400, firstClient, root) // The holder cannot reclaim its grant.
+	s.restart(760, root)
+	s.restart(1120, leafC)
 	s.unlock(2500, firstClient)
 	s.unlock(4500, secondClient)
 }
@@ -405,13 +269,13 @@ func holderMovesToRestarted(s *script) {
 // same token. The commit counts the leaf's previous incarnation. The next holder commits at the two
 // leaves, so only the ceiling of the restarted leaf makes its token higher.
 func tokenCommittedByPredecessor(s *script) {
-	s.partition(300, 1400, firstClient, leafC, true) // The client uses the root and the other leaf.
+	s.partition(300, 1400, firstClient, leafC) // The client uses the root and the other leaf.
 	s.lock(600, firstClient)
-	s.partition(699, 970, firstClient, root, false)
+	s.blockOneWay(699, 970, firstClient, root)
 	s.token(700, firstClient)
-	s.restart(710, leafA, 24*3600*node.Second)
+	s.restartWithClockBack(710, leafA, 24*3600*node.Second)
 	s.unlock(1400, firstClient)
-	s.partition(2200, 4000, secondClient, root, true)
+	s.partition(2200, 4000, secondClient, root)
 	s.lock(2700, secondClient)
 	s.token(2750, secondClient)
 	s.unlock(2900, secondClient)
@@ -421,10 +285,10 @@ func tokenCommittedByPredecessor(s *script) {
 // leaf is unreachable. No message is lost afterwards, so no member may have a grant left after the
 // last Unlock.
 func substitutedKeepsGrant(s *script) {
-	s.partition(0, 305, secondClient, leafC, true)
+	s.partition(0, 305, secondClient, leafC)
 	s.lock(300, firstClient)
 	s.lock(310, secondClient) // The second client uses the root and the other leaf.
-	s.partition(450, 790, secondClient, leafA, true)
+	s.partition(450, 790, secondClient, leafA)
 	s.unlock(800, firstClient)
 	s.unlock(825, secondClient)
 	s.expect(830, s.checkLeftover)
@@ -443,8 +307,8 @@ func waiterMissesGrants(s *script) {
 // afterwards. The client's KeepAlives must not preserve the session and its grant forever.
 func deafClientKeepsGrant(s *script) {
 	s.lock(300, firstClient)
-	s.partition(390, 410, firstClient, root, false)
-	s.partition(390, 4900, root, firstClient, false)
+	s.blockOneWay(390, 410, firstClient, root)
+	s.blockOneWay(390, 4900, root, firstClient)
 	s.unlock(400, firstClient)
 	s.expect(4000, s.checkLeftover)
 }
@@ -456,7 +320,7 @@ func membersPartitionedInTurn(s *script) {
 		from := node.Duration(500 + 1100*i)
 		for other := range s.procs {
 			if other != member {
-				s.partition(from, from+1100, member, other, true)
+				s.partition(from, from+1100, member, other)
 			}
 		}
 	}
@@ -467,9 +331,9 @@ func membersPartitionedInTurn(s *script) {
 func waiterCrashes(s *script) {
 	s.lock(100, firstClient)
 	s.lock(200, secondClient)
-	s.restart(300, secondClient, 0)
+	s.restart(300, secondClient)
 	s.lock(400, secondClient)
-	s.restart(500, secondClient, 0)
+	s.restart(500, secondClient)
 	s.lock(600, leafA)
 	s.unlock(900, firstClient)
 }
@@ -477,9 +341,9 @@ func waiterCrashes(s *script) {
 // In grantedCrashes, a client crashes with the grant of a leaf while it waits for the root.
 func grantedCrashes(s *script) {
 	s.lock(100, firstClient) // The first client uses the root and a leaf.
-	s.partition(190, 310, secondClient, leafA, true)
+	s.partition(190, 310, secondClient, leafA)
 	s.lock(200, secondClient)
-	s.restart(300, secondClient, 0)
+	s.restart(300, secondClient)
 	s.lock(600, leafC)
 	s.unlock(900, firstClient)
 }
@@ -489,7 +353,7 @@ func grantedCrashes(s *script) {
 func onlyWaiterDies(s *script) {
 	s.lockWith(100, firstClient, node.CallOptions{LongHold: true})
 	s.lock(200, secondClient)
-	s.restart(300, secondClient, 0)
+	s.restart(300, secondClient)
 	s.unlock(400, firstClient)
 	s.lock(450, firstClient)
 	s.holds(453, firstClient)

@@ -90,7 +90,7 @@ func (s *script) isolate(from, to node.Duration, side string) {
 func (s *script) separate(from, to node.Duration, these, those string) {
 	for _, a := range these {
 		for _, b := range those {
-			s.partition(from, to, s.index(a), s.index(b), true)
+			s.partition(from, to, s.index(a), s.index(b))
 		}
 	}
 }
@@ -106,20 +106,6 @@ func (s *script) loseMessages(from, to node.Duration, t node.MessageType, sender
 // learn no new configuration.
 func (s *script) keepUnaware(from, to node.Duration, who string) {
 	s.lose(from, to, func(m *node.Message) bool { return m.Membership != nil && slices.Contains(s.list(who), m.To) })
-}
-
-// lose loses the selected messages for an interval.
-func (s *script) lose(from, to node.Duration, selects func(*node.Message) bool) {
-	active := false
-	others := s.net.loses
-	s.net.loses = func(m *node.Message) bool {
-		if active && selects(m) {
-			return true
-		}
-		return others != nil && others(m)
-	}
-	s.at(from, func() { active = true })
-	s.at(to, func() { active = false })
 }
 
 // fillDisks makes the writes of some hosts fail for an interval.

@@ -15,61 +15,61 @@ func restartScenarios() []Scenario {
 func resumeScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:    "upgrade",
-			Shows:   "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
-			length:  3,
-			mutant:  "NotDrained",
-			caughtBy:    "driver",
-			members: 5,
-			plays:   allUpgraded,
+			Name:     "upgrade",
+			Shows:    "a holder's node restarts just after it got the lock, then all members do; it keeps the lock",
+			length:   3,
+			mutant:   "NotDrained",
+			caughtBy: "driver",
+			members:  5,
+			plays:    allUpgraded,
 		},
 		{
-			Name:   "place",
-			Shows:  "a waiter's node restarts; the waiter is still served first",
-			length: 1,
-			mutant: "PlaceNotSaved",
-			caughtBy:   "driver",
-			plays:  waiterRestarts,
+			Name:     "place",
+			Shows:    "a waiter's node restarts; the waiter is still served first",
+			length:   1,
+			mutant:   "PlaceNotSaved",
+			caughtBy: "driver",
+			plays:    waiterRestarts,
 		},
 		{
-			Name:   "unclaimed",
-			Shows:  "a node shuts down before the holder is back from its restart; the lock stays held",
-			length: 2,
-			mutant: "UnclaimedReleased",
-			caughtBy:   "exclusion",
-			plays:  stoppedAgain,
+			Name:     "unclaimed",
+			Shows:    "a node shuts down before the holder is back from its restart; the lock stays held",
+			length:   2,
+			mutant:   "UnclaimedReleased",
+			caughtBy: "exclusion",
+			plays:    stoppedAgain,
 		},
 		{
-			Name:   "forced",
-			Shows:  "an operator forces a lease whose holder is not back from a restart; the lock stays held",
-			length: 2,
-			mutant: "UnclaimedForced",
-			caughtBy:   "exclusion",
-			plays:  forcedWhileUnclaimed,
+			Name:     "forced",
+			Shows:    "an operator forces a lease whose holder is not back from a restart; the lock stays held",
+			length:   2,
+			mutant:   "UnclaimedForced",
+			caughtBy: "exclusion",
+			plays:    forcedWhileUnclaimed,
 		},
 		{
-			Name:   "abandoned",
-			Shows:  "a holder does not come back after a restart; its lease ends at its deadline",
-			length: 2,
-			mutant: "UnclaimedRenewed",
-			caughtBy:   "driver",
-			plays:  holderNeverReconnects,
+			Name:     "abandoned",
+			Shows:    "a holder does not come back after a restart; its lease ends at its deadline",
+			length:   2,
+			mutant:   "UnclaimedRenewed",
+			caughtBy: "driver",
+			plays:    holderNeverReconnects,
 		},
 		{
-			Name:   "away",
-			Shows:  "a holder's node resumes into a partition; its downtime counts against the lease",
-			length: 2,
-			mutant: "EchoesFresh",
-			caughtBy:   "exclusion",
-			plays:  resumedIntoPartition,
+			Name:     "away",
+			Shows:    "a holder's node resumes into a partition; its downtime counts against the lease",
+			length:   2,
+			mutant:   "EchoesFresh",
+			caughtBy: "exclusion",
+			plays:    resumedIntoPartition,
 		},
 		{
-			Name:   "heir",
-			Shows:  "the lock passes to the next caller of a node that has restarted; its token is higher",
-			length: 1,
-			mutant: "ProposalNotSaved",
-			caughtBy:   "tokens",
-			plays:  tokenAfterRestart,
+			Name:     "heir",
+			Shows:    "the lock passes to the next caller of a node that has restarted; its token is higher",
+			length:   1,
+			mutant:   "ProposalNotSaved",
+			caughtBy: "tokens",
+			plays:    tokenAfterRestart,
 		},
 	}
 }
@@ -78,45 +78,45 @@ func resumeScenarios() []Scenario {
 func checkpointScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:   "rollback",
-			Shows:  "an older version runs between a clean stop and the next start; the checkpoint is too old by then",
-			length: 3,
-			mutant: "OldCheckpoint",
-			caughtBy:   "exclusion",
-			plays:  rolledBack,
+			Name:     "rollback",
+			Shows:    "an older version runs between a clean stop and the next start; the checkpoint is too old by then",
+			length:   3,
+			mutant:   "OldCheckpoint",
+			caughtBy: "exclusion",
+			plays:    rolledBack,
 		},
 		{
 			Name:       "standalone",
 			Shows:      "a standalone node stops before it has written its startup wait; it saves no checkpoint",
 			length:     3,
 			mutant:     "CheckpointWithoutWait",
-			caughtBy:       "exclusion",
+			caughtBy:   "exclusion",
 			standalone: true,
 			plays:      standaloneRolledBack,
 		},
 		{
-			Name:   "twice",
-			Shows:  "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait",
-			length: 3,
-			mutant: "CheckpointUsedTwice",
-			caughtBy:   "exclusion",
-			plays:  crashAfterRestart,
+			Name:     "twice",
+			Shows:    "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait",
+			length:   3,
+			mutant:   "CheckpointUsedTwice",
+			caughtBy: "exclusion",
+			plays:    crashAfterRestart,
 		},
 		{
-			Name:   "starting",
-			Shows:  "a member restarts cleanly during its startup wait, which continues",
-			length: 3,
-			mutant: "StartupWaitNotSaved",
-			caughtBy:   "exclusion",
-			plays:  restartInStartupWait,
+			Name:     "starting",
+			Shows:    "a member restarts cleanly during its startup wait, which continues",
+			length:   3,
+			mutant:   "StartupWaitNotSaved",
+			caughtBy: "exclusion",
+			plays:    restartInStartupWait,
 		},
 		{
-			Name:   "reboot",
-			Shows:  "a machine reboots after a clean stop; its checkpoint belongs to another clock",
-			length: 3,
-			mutant: "OtherClock",
-			caughtBy:   "exclusion",
-			plays:  rebootAfterStop,
+			Name:     "reboot",
+			Shows:    "a machine reboots after a clean stop; its checkpoint belongs to another clock",
+			length:   3,
+			mutant:   "OtherClock",
+			caughtBy: "exclusion",
+			plays:    rebootAfterStop,
 		},
 	}
 }
@@ -131,7 +131,7 @@ func (s *script) restartCleanly(when, away node.Duration, who int) {
 // In allUpgraded, a tree quorum is not a majority of the five members. A new lease therefore also
 // depends on the other members' short-lived support for tree quorums.
 func allUpgraded(s *script) {
-	s.partition(0, 500, firstClientOfFive, 1, true)
+	s.partition(0, 500, firstClientOfFive, 1)
 	s.lock(500, firstClientOfFive)
 	s.restartCleanly(510, 700, firstClientOfFive)
 	for i, member := range []int{0, 2, 4, 3, 1} {
@@ -154,23 +154,23 @@ func waiterRestarts(s *script) {
 // client then requests the lock. Of the members that it reaches, only the root knows of the first
 // client.
 func (s *script) onlyRootKnows(when node.Duration) {
-	s.partition(-500, 3000, firstClient, leafC, true)
-	s.partition(-500, 3000, secondClient, leafA, true)
+	s.partition(-500, 3000, firstClient, leafC)
+	s.partition(-500, 3000, secondClient, leafA)
 	s.lock(when, firstClient)
 	s.split(when+50, 3000, firstClient)
-	s.restart(when+200, secondClient, 0) // The client forgets the root's incarnations.
+	s.restart(when+200, secondClient) // The client forgets the root's incarnations.
 	s.lock(when+300, secondClient)
 }
 
 func crashAfterRestart(s *script) {
 	s.restartCleanly(0, 50, root)
 	s.onlyRootKnows(300)
-	s.restart(400, root, 0)
+	s.restart(400, root)
 }
 
 func restartInStartupWait(s *script) {
 	s.onlyRootKnows(0)
-	s.restart(100, root, 0)
+	s.restart(100, root)
 	s.restartCleanly(150, 10, root)
 }
 
@@ -190,7 +190,7 @@ func rolledBack(s *script) {
 	s.at(99, func() { s.opt.Restart.Mishap = 1 })
 	s.at(101, func() { s.opt.Restart.Mishap = 0 })
 	s.onlyRootKnows(1500)
-	s.restart(1600, root, 0)
+	s.restart(1600, root)
 }
 
 // In standaloneRolledBack, the first process cannot write its state, so the second process has no
@@ -205,7 +205,7 @@ func standaloneRolledBack(s *script) {
 	s.at(109, func() { s.opt.Restart.Mishap = 1 })
 	s.at(111, func() { s.opt.Restart.Mishap = 0 })
 	s.lock(200, only)
-	s.restart(300, only, 0)
+	s.restart(300, only)
 	s.lock(400, only)
 }
 

@@ -7,61 +7,61 @@ import "github.com/treequorum/dmutex/node"
 func speedScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:   "cached",
-			Shows:  "a client that locks repeatedly caches the lock until another client requests it",
-			length: 1,
-			mutant: "CacheNotReleased",
-			caughtBy:   "driver",
-			plays:  cachedUntilRequested,
+			Name:     "cached",
+			Shows:    "a client that locks repeatedly caches the lock until another client requests it",
+			length:   1,
+			mutant:   "CacheNotReleased",
+			caughtBy: "driver",
+			plays:    cachedUntilRequested,
 		},
 		{
-			Name:   "stale",
-			Shows:  "a caller gets a cached lock during a partition; its deadline depends on the last replies",
-			length: 2,
-			mutant: "CachedBlindly",
-			caughtBy:   "exclusion",
-			plays:  cachedDuringPartition,
+			Name:     "stale",
+			Shows:    "a caller gets a cached lock during a partition; its deadline depends on the last replies",
+			length:   2,
+			mutant:   "CachedBlindly",
+			caughtBy: "exclusion",
+			plays:    cachedDuringPartition,
 		},
 		{
-			Name:   "unused",
-			Shows:  "an unused cached lock is released",
-			length: 1,
-			mutant: "CachedForever",
-			caughtBy:   "leftover",
-			plays:  cachedButUnused,
+			Name:     "unused",
+			Shows:    "an unused cached lock is released",
+			length:   1,
+			mutant:   "CachedForever",
+			caughtBy: "leftover",
+			plays:    cachedButUnused,
 		},
 		{
-			Name:   "wanted",
-			Shows:  "a lock is not cached while another node waits",
-			length: 1,
-			mutant: "CachedUnderContention",
-			caughtBy:   "driver",
-			plays:  wantedWhileHeld,
+			Name:     "wanted",
+			Shows:    "a lock is not cached while another node waits",
+			length:   1,
+			mutant:   "CachedUnderContention",
+			caughtBy: "driver",
+			plays:    wantedWhileHeld,
 		},
 		{
-			Name:   "try",
-			Shows:  "a lock that members consider held is not cached, because they would refuse a TryLock",
-			length: 1,
-			mutant: "CachedAsHeld",
-			caughtBy:   "driver",
-			plays:  triedAfterOtherLabel,
+			Name:     "try",
+			Shows:    "a lock that members consider held is not cached, because they would refuse a TryLock",
+			length:   1,
+			mutant:   "CachedAsHeld",
+			caughtBy: "driver",
+			plays:    triedAfterOtherLabel,
 		},
 		{
-			Name:   "grace",
-			Shows:  "a TryLock reaches the members just before the holder's Release, and gets the lock",
-			length: 1,
-			mutant: "NoGrace",
-			caughtBy:   "driver",
-			plays:  triedBeforeRelease,
+			Name:     "grace",
+			Shows:    "a TryLock reaches the members just before the holder's Release, and gets the lock",
+			length:   1,
+			mutant:   "NoGrace",
+			caughtBy: "driver",
+			plays:    triedBeforeRelease,
 		},
 		{
 			Name: "patient",
 			Shows: "a client has waited a long time, and its Grants are lost; " +
 				"it gets the lock after the next Validate",
-			length: 6,
-			mutant: "LostGrantNotPolled",
-			caughtBy:   "driver",
-			plays:  grantsLostLate,
+			length:   6,
+			mutant:   "LostGrantNotPolled",
+			caughtBy: "driver",
+			plays:    grantsLostLate,
 		},
 	}
 }
@@ -109,7 +109,7 @@ func triedAfterOtherLabel(s *script) {
 	locksOften(s, "other")
 	s.unlock(185, firstClient)
 	for member := range firstClient { // No Validate arrives in time.
-		s.partition(190, 200, member, firstClient, false)
+		s.blockOneWay(190, 200, member, firstClient)
 	}
 	s.lockWith(190, secondClient, node.CallOptions{Try: true})
 	s.holds(232, secondClient)
@@ -130,7 +130,7 @@ func grantsLostLate(s *script) {
 	s.lock(200, secondClient)
 	s.unlock(4060, firstClient) // The waiter has just repeated its Request.
 	for member := range firstClient {
-		s.partition(4060, 4063, member, secondClient, false)
+		s.blockOneWay(4060, 4063, member, secondClient)
 	}
 	s.holds(4320, secondClient)
 }

@@ -152,9 +152,10 @@ func rootIsSubstituted(s *script) {
 
 func pathIsDown(s *script) {
 	const client = firstClientOfFive
-	s.crash(100, 3)
-	s.crash(100, 4)
-	s.explain(300, "The client tries one quorum after the other, until it knows that m03 and m04 are down.")
+	s.crash(100, rootOfFive)
+	s.crash(100, lastOfFive)
+	s.explain(300, "The client does not know of the failures yet. It asks the path m03, m04. It has been idle "+
+		"and has no recent votes, so it adds m00 to reach a majority. It then tries the other members.")
 	s.lock(300, client)
 	s.explain(340, "Every tree quorum needs one of those two. The client asks the members to vote for majorities.")
 	s.showKeepAlives(340, 350, client)
@@ -163,32 +164,37 @@ func pathIsDown(s *script) {
 		"an earlier vote for the tree from m00, m01 or m02. Each member therefore casts no vote until its last "+
 		"vote for the tree has expired, which takes a third of the lease TTL.")
 	s.showKeepAlives(700, 730, client)
-	s.explain(730, "A majority now grants the lock and votes for majorities. A tree quorum would need a "+
-		"majority on its side too, and only two members are left. The client counts the votes at its next timer.")
+	s.explain(730, "A majority now grants the lock and votes for majorities. A client with the grants of m03 and "+
+		"m04 would also need a grant or a vote for the tree from a third member, and can get neither. A waiter "+
+		"examines its votes every quarter of a lease TTL, so the lease begins at the next such check.")
 	s.holds(950, client)
 	s.unlock(950, client)
 }
 
 func leaseExpires(s *script) {
 	s.lock(100, firstClient)
-	s.explain(400, "After a third of the lease TTL, a holder asks the remaining members too, so that its lease "+
+	s.explain(400, "After holding for a moment, a holder asks the remaining members too, so that its lease "+
 		"survives the failure of any one of them.")
 	s.explain(450, "KeepAlives renew the grants. The holder counts the lease TTL from the time at which it sent "+
 		"the latest one that was acknowledged.")
 	s.showKeepAlives(450, 500, firstClient)
 	s.split(500, 2000, firstClient)
+	s.explain(1400, "client1 has been idle, so its sessions have timed out. It repeats its Requests when it sees "+
+		"the new sessions.")
 	s.lock(1400, secondClient)
+	s.hasLost(1476, firstClient)
 	s.explain(1450, "A member counts from the arrival of the same KeepAlive, which is later. The holder "+
 		"therefore loses its lease before any member grants the lock again. Real nodes add a margin for "+
-		"the drift of their clocks.")
+		"the drift of their clocks. At its deadline, the holder also tries to release its grants.")
 	s.holds(1600, secondClient)
 	s.unlock(1600, secondClient)
 }
 
 func tokensRise(s *script) {
 	s.lock(100, firstClient)
-	s.explain(120, "The holder proposes a token above the high-water marks in its Grants. The token is "+
-		"committed when a majority has accepted it.")
+	s.explain(120, "Each Grant has reported the highest token that its member knows, and the holder proposes the "+
+		"next number. The token is committed when a majority has accepted it. The tokens of a new cluster begin "+
+		"at its wall clock in microseconds.")
 	s.token(120, firstClient)
 	s.unlock(140, firstClient)
 	s.lock(160, secondClient)

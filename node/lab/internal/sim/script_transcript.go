@@ -63,30 +63,3 @@ func (s *script) showKeepAlives(from, to node.Duration, who int) {
 	s.at(from, func() { s.spotlight = s.name(who) })
 	s.at(to, func() { s.spotlight = "" })
 }
-
-// crash stops a node for the rest of the scenario.
-func (s *script) crash(when node.Duration, who int) {
-	s.describe(when, "%s is switched off", s.name(who))
-	s.at(when, func() { s.operators.switchOff(s.procs[who]) })
-}
-
-// between returns a function that selects the messages of one type from a node to some others.
-func (s *script) between(t node.MessageType, sender int, receivers []int) func(*node.Message) bool {
-	return func(m *node.Message) bool {
-		return m.Type == t && m.From == s.name(sender) && slices.Contains(receivers, s.byName[m.To].place)
-	}
-}
-
-// drop loses the messages of one type from a node to some others for an interval.
-func (s *script) drop(from, to node.Duration, t node.MessageType, sender int, receivers ...int) {
-	s.describe(from, "until %s, each %v from %s to %s is lost", s.seconds(to), t, s.name(sender), s.name(receivers...))
-	s.lose(from, to, s.between(t, sender, receivers))
-}
-
-// delay holds back the messages of one type from a node to some others until the end of an interval.
-func (s *script) delay(from, to node.Duration, t node.MessageType, sender int, receivers ...int) {
-	s.describe(from, "each %v from %s to %s is delayed until %s",
-		t, s.name(sender), s.name(receivers...), s.seconds(to))
-	selects := s.between(t, sender, receivers)
-	s.net.delays = append(s.net.delays, scriptedDelay{s.moment(from), s.moment(to), selects})
-}

@@ -36,7 +36,8 @@ type sim struct {
 	quietAt   moment
 	pairs     []*pair // The node names that have a second machine.
 	pairEnded moment  // When a duplicate member last stopped.
-	// Some process has run with other settings or in a second cluster, or an impostor has claimed to.
+	// Some process has run with other settings or in a second cluster, or an impostor has claimed
+	// to.
 	mismatched  bool
 	healed      bool
 	half        bool // Some nodes are still partitioned or down.
@@ -108,7 +109,7 @@ func newSim(o Options, lines int) *sim {
 	s := &sim{
 		opt:        o,
 		lockNames:  o.LockNames(),
-		rand:       rand.New(rand.NewPCG(o.Seed, 2)),
+		rand:       newStream(o.Seed, 2),
 		net:        newNetwork(o),
 		geography:  newGeography(o),
 		byName:     make(map[string]*process),
@@ -129,14 +130,14 @@ func newSim(o Options, lines int) *sim {
 		forced:        make(map[forcedLease]bool),
 		actingClients: make(map[string]bool),
 	}
-	s.values = values{sim: s, rand: rand.New(rand.NewPCG(o.Seed, 11)), peeks: make(map[peekID]*peek)}
+	s.values = values{sim: s, rand: newStream(o.Seed, 11), peeks: make(map[peekID]*peek)}
 	s.watchers = watchers{sim: s, tenures: make(map[node.RequestID]*tenure)}
 	s.holderLog = holderLog{sim: s, latest: make(map[node.RequestID]*call)}
 	s.registers = registers{sim: s, byKey: make(map[registerKey]*register), catchUps: make(map[catchUpKey]moment)}
 	s.injector = injector{s}
 	s.restarter = restarter{s}
 	s.operators = operators{sim: s, lists: [][]string{o.Names()[:o.Members]}}
-	s.founders = founders{sim: s, rand: rand.New(rand.NewPCG(o.Seed, 102))}
+	s.founders = founders{sim: s, rand: newStream(o.Seed, 102)}
 	s.repair = repair{sim: s}
 	s.history = newHistory(s)
 	for i, name := range o.Names() {
@@ -391,3 +392,8 @@ func (s *sim) digest(values ...uint64) {
 		s.hash = (s.hash ^ v) * 1099511628211
 	}
 }
+
+// newStream returns one of the independent random sequences of a seed. Each part of a run has its
+// own stream number, so that a further draw in one part does not change the others. A new part
+// takes any number that is unused.
+func newStream(seed, number uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, number)) }
