@@ -19,7 +19,7 @@ type execRecord struct {
 	command string
 }
 
-func (r *execRecord) read(ctx context.Context) (current state, err error) {
+func (r *execRecord) read(ctx context.Context) (current recordContents, err error) {
 	out, err := r.run(ctx, 0, "list", r.service.Name, r.service.recordType())
 	if err != nil {
 		return current, err
@@ -34,7 +34,7 @@ func (r *execRecord) read(ctx context.Context) (current state, err error) {
 	return current, nil
 }
 
-func (r *execRecord) write(ctx context.Context, _ state, c change, token uint64) error {
+func (r *execRecord) write(ctx context.Context, _ recordContents, c change, token uint64) error {
 	_, err := r.run(ctx, token, string(c.action), r.service.Name, r.service.recordType(), c.addr.String())
 	return err
 }

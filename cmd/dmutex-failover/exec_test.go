@@ -28,7 +28,7 @@ func script(t *testing.T, text string) record {
 func TestExecPassesArgumentsAndToken(t *testing.T) {
 	t.Setenv(secretVariable, "the command must not see this")
 	r := script(t, `echo "$* $DMUTEX_TOKEN$DMUTEX_SECRET" >>calls; echo 192.0.2.1; echo 192.0.2.2`)
-	previous := wantState(t, r, 0, 0, server(1), server(2))
+	previous := wantContents(t, r, 0, 0, server(1), server(2))
 	must(t, r.write(t.Context(), previous, change{action: remove, addr: server(1)}, 7))
 	must(t, r.write(t.Context(), previous, change{action: add, addr: server(3)}, 8))
 	want := "list www.example.com A 0\nremove www.example.com A 192.0.2.1 7\nadd www.example.com A 192.0.2.3 8\n"
@@ -42,12 +42,12 @@ func TestExecReportsInvalidOutputAndFailures(t *testing.T) {
 		_, err := script(t, text).read(t.Context())
 		wantError(t, err, want)
 	}
-	wantError(t, script(t, "exit 3").write(t.Context(), state{}, change{action: remove, addr: server(1)}, 1), "status 3")
+	wantError(t, script(t, "exit 3").write(t.Context(), recordContents{}, change{action: remove, addr: server(1)}, 1), "status 3")
 }
 
 func TestExecMayLeaveAChildBehind(t *testing.T) {
 	testsize.SkipUnlessFull(t)
-	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), state{}, change{action: remove, addr: server(1)}, 1))
+	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), recordContents{}, change{action: remove, addr: server(1)}, 1))
 }
 
 func TestExecKillsChildrenWhenTheLeaseEnds(t *testing.T) {
@@ -55,7 +55,7 @@ func TestExecKillsChildrenWhenTheLeaseEnds(t *testing.T) {
 	must(t, syscall.Mkfifo("pipe", 0o600))
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
-	go func() { ended <- r.write(ctx, state{}, change{action: remove, addr: server(1)}, 1) }()
+	go func() { ended <- r.write(ctx, recordContents{}, change{action: remove, addr: server(1)}, 1) }()
 	pipe, err := os.Open("pipe") // This blocks until the child has opened the pipe.
 	cancel()
 	must(t, err)

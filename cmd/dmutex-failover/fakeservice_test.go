@@ -172,7 +172,7 @@ func (b fakeBackend) check(ctx context.Context, addr netip.Addr) (err error) {
 	return err
 }
 
-func (b fakeBackend) read(context.Context) (current state, err error) {
+func (b fakeBackend) read(context.Context) (current recordContents, err error) {
 	b.locked(func() {
 		if b.name == b.blind {
 			err = errors.New("the DNS server does not answer")
@@ -183,7 +183,7 @@ func (b fakeBackend) read(context.Context) (current state, err error) {
 	return current, err
 }
 
-func (b fakeBackend) write(ctx context.Context, _ state, c change, _ uint64) error {
+func (b fakeBackend) write(ctx context.Context, _ recordContents, c change, _ uint64) error {
 	var writeDelay time.Duration
 	b.locked(func() {
 		if b.writer != "" {

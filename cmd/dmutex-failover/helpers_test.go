@@ -44,8 +44,8 @@ func fourServices() []*service {
 	return []*service{testService("example.com", server(1)), testService("example.com", six), testService("www.example.com", server(1)), testService("www.example.com", six)}
 }
 
-// wantState reads a record, checks its contents, and returns them.
-func wantState(t *testing.T, r record, ttl time.Duration, token uint64, addrs ...netip.Addr) state {
+// wantContents reads a record, checks its contents, and returns them.
+func wantContents(t *testing.T, r record, ttl time.Duration, token uint64, addrs ...netip.Addr) recordContents {
 	t.Helper()
 	got, err := r.read(t.Context())
 	must(t, err)

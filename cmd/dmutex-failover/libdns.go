@@ -39,7 +39,7 @@ func newProviderRecord(s *service, name, settings string) (record, error) {
 	return &providerRecord{s, p}, nil
 }
 
-func (r *providerRecord) read(ctx context.Context) (current state, err error) {
+func (r *providerRecord) read(ctx context.Context) (current recordContents, err error) {
 	all, err := r.provider.GetRecords(ctx, r.service.Zone+".")
 	for _, rr := range all {
 		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
@@ -53,7 +53,7 @@ func (r *providerRecord) read(ctx context.Context) (current state, err error) {
 	return current, err
 }
 
-func (r *providerRecord) write(ctx context.Context, previous state, c change, _ uint64) error {
+func (r *providerRecord) write(ctx context.Context, previous recordContents, c change, _ uint64) error {
 	address := libdns.Address{Name: libdns.RelativeName(r.service.Name, r.service.Zone), IP: c.addr}
 	apply := r.provider.DeleteRecords
 	if c.action == add {

@@ -64,14 +64,14 @@ func TestCloudflareRemovesAndRestoresAddresses(t *testing.T) {
 	}
 	for _, s := range fourServices() {
 		r, first := api.record(t, s, "good"), s.Addresses[0]
-		must(t, r.write(t.Context(), wantState(t, r, zoneTTL, 0, s.Addresses...), change{action: remove, addr: first}, 1))
-		must(t, r.write(t.Context(), wantState(t, r, zoneTTL, 0, s.Addresses[1]), change{action: add, addr: first}, 2))
-		wantState(t, r, zoneTTL, 0, s.Addresses...)
+		must(t, r.write(t.Context(), wantContents(t, r, zoneTTL, 0, s.Addresses...), change{action: remove, addr: first}, 1))
+		must(t, r.write(t.Context(), wantContents(t, r, zoneTTL, 0, s.Addresses[1]), change{action: add, addr: first}, 2))
+		wantContents(t, r, zoneTTL, 0, s.Addresses...)
 	}
 	r := api.record(t, testService("example.com", server(1)), "bad")
 	_, err := r.read(t.Context())
 	wantError(t, err, "403")
-	wantError(t, r.write(t.Context(), state{}, change{action: add, addr: server(1)}, 1), "403")
+	wantError(t, r.write(t.Context(), recordContents{}, change{action: add, addr: server(1)}, 1), "403")
 }
 
 func TestCloudflareWildcardIsNotTheRecord(t *testing.T) {

@@ -48,7 +48,7 @@ func (m exporter) setVotes(services []*service, all votes) {
 	for _, s := range services {
 		for _, addr := range s.all() {
 			for _, v := range []verdict{up, down} {
-				m.votes.WithLabelValues(s.Name, addr.String(), string(v)).Set(float64(len(all[ballot(v, s, addr)])))
+				m.votes.WithLabelValues(s.Name, addr.String(), string(v)).Set(float64(len(all[votePrefix(v, s, addr)])))
 			}
 		}
 	}

@@ -20,8 +20,8 @@ func TestDecisionsAndVotesAreLoggedAndExported(t *testing.T) {
 	s, at := testService("www", server(1)), freeport.Addrs(t, 1)[0]
 	must(t, st.metrics.serve(at, st.node))
 	wantError(t, st.metrics.serve(at, st.node), "metrics: listen")
-	st.metrics.setVotes([]*service{s}, votes{ballot(up, s, server(1)): {"a"}})
-	st.metrics.setVotes([]*service{s}, votes{ballot(down, s, server(1)): {"a", "b"}})
+	st.metrics.setVotes([]*service{s}, votes{votePrefix(up, s, server(1)): {"a"}})
+	st.metrics.setVotes([]*service{s}, votes{votePrefix(down, s, server(1)): {"a", "b"}})
 	st.recordDecision(s, "removed")
 	st.recordDecision(s, "kept")
 	response, err := http.Get("http://" + at + "/metrics")

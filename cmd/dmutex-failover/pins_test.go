@@ -13,7 +13,7 @@ func TestFormatsArePinned(t *testing.T) {
 	for _, text := range []string{"192.0.2.1", "2001:db8::a"} {
 		addr := netip.MustParseAddr(text)
 		s := &service{Name: "www.example.com.", Zone: "example.com.", Addresses: []netip.Addr{addr}}
-		current[text] = []string{s.lockName(), ballot(up, s, addr), ballot(down, s, addr)}
+		current[text] = []string{s.lockName(), votePrefix(up, s, addr), votePrefix(down, s, addr)}
 	}
 	pins.Check(t, current)
 }

@@ -39,7 +39,7 @@ func (c change) reason() string {
 }
 
 // isDue reports whether c is still the next change, with the same conditions.
-func (c change) isDue(s *service, agreed verdicts, current state) bool {
+func (c change) isDue(s *service, agreed verdicts, current recordContents) bool {
 	next, due := plan(s, agreed, current)
 	return due && next.action == c.action && next.addr == c.addr &&
 		slices.Equal(next.conditions, c.conditions)
@@ -47,7 +47,7 @@ func (c change) isDue(s *service, agreed verdicts, current state) bool {
 
 // plan returns the next change to the record, if one is due. Removals come first, so that they do
 // not depend on an addition that may fail.
-func plan(s *service, agreed verdicts, current state) (c change, due bool) {
+func plan(s *service, agreed verdicts, current recordContents) (c change, due bool) {
 	if removal, ok := planRemoval(s, agreed, current); ok {
 		return removal, true
 	}
@@ -56,7 +56,7 @@ func plan(s *service, agreed verdicts, current state) (c change, due bool) {
 
 // planRemoval removes an address only while another address in the record is up. The record
 // therefore never becomes empty, and it does not shrink when all servers fail together.
-func planRemoval(s *service, agreed verdicts, current state) (c change, due bool) {
+func planRemoval(s *service, agreed verdicts, current recordContents) (c change, due bool) {
 	healthy, found := firstPublished(s, agreed, current, up)
 	if !found {
 		return change{}, false
@@ -73,7 +73,7 @@ func planRemoval(s *service, agreed verdicts, current state) (c change, due bool
 
 // planAddition adds an address that is up. It adds a standby only if every primary is down. A
 // primary without a verdict may be up, for example just after the sites have started.
-func planAddition(s *service, agreed verdicts, current state) (c change, due bool) {
+func planAddition(s *service, agreed verdicts, current recordContents) (c change, due bool) {
 	missing := func(addr netip.Addr) bool { return agreed[addr] == up && !current.has(addr) }
 	if i := slices.IndexFunc(s.Addresses, missing); i >= 0 {
 		return change{add, s.Addresses[i], []condition{{s.Addresses[i], up}}}, true
@@ -93,7 +93,7 @@ func planAddition(s *service, agreed verdicts, current state) (c change, due boo
 }
 
 // firstPublished returns the first address of s that is in the record and has the verdict v.
-func firstPublished(s *service, agreed verdicts, current state, v verdict) (netip.Addr, bool) {
+func firstPublished(s *service, agreed verdicts, current recordContents, v verdict) (netip.Addr, bool) {
 	for _, addr := range s.all() {
 		if agreed[addr] == v && current.has(addr) {
 			return addr, true

@@ -34,7 +34,7 @@ func (st *site) agreed(s *service, all votes) verdicts {
 	agreed := verdicts{}
 	for _, addr := range s.all() {
 		for _, v := range []verdict{up, down} {
-			if sites := all[ballot(v, s, addr)]; len(sites) >= st.cfg.Agree {
+			if sites := all[votePrefix(v, s, addr)]; len(sites) >= st.cfg.Agree {
 				if slices.Contains(sites, st.node.Name()) {
 					agreed[addr] = v
 				}
@@ -114,7 +114,7 @@ func (st *site) apply(ctx context.Context, lease *dmutex.Lease, s *service, agre
 		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
 		return nil
 	}
-	read := async(func() (state, error) { return s.read(ctx) })
+	read := async(func() (recordContents, error) { return s.read(ctx) })
 	confirmed := st.confirm(ctx, s, c.conditions)
 	token, err := lease.Token(ctx)
 	if err != nil {
@@ -148,7 +148,7 @@ func (st *site) apply(ctx context.Context, lease *dmutex.Lease, s *service, agre
 	}
 	cause := c.conditions[0]
 	st.recordDecision(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
-		"why", c.reason(), "votes", all[ballot(cause.verdict, s, cause.addr)], "token", token)
+		"why", c.reason(), "votes", all[votePrefix(cause.verdict, s, cause.addr)], "token", token)
 	// Treat a write without effect as an error. Otherwise the sites would repeat it without a
 	// backoff.
 	if current, err = s.read(ctx); err == nil && c.isDue(s, agreed, current) {

@@ -13,24 +13,24 @@ import (
 // ends.
 type record interface {
 	// read returns the current contents of the record.
-	read(ctx context.Context) (state, error)
+	read(ctx context.Context) (recordContents, error)
 	// write applies one change. If the backend supports conditional writes, write fails when the
 	// record differs from previous.
-	write(ctx context.Context, previous state, c change, token uint64) error
+	write(ctx context.Context, previous recordContents, c change, token uint64) error
 }
 
-// state is the contents of a record at the time when it was read.
-type state struct {
+// recordContents is what a record contained when it was read.
+type recordContents struct {
 	addrs []netip.Addr
 	ttl   time.Duration
 	token uint64 // The fencing token of the last write, or zero if it is unknown.
 }
 
-func (s state) has(addr netip.Addr) bool { return slices.Contains(s.addrs, addr) }
+func (r recordContents) has(addr netip.Addr) bool { return slices.Contains(r.addrs, addr) }
 
 // read reads the record with a timeout. An empty record is an error: the sites never remove the
 // last address, and a misspelled name must not create a new record.
-func (s *service) read(ctx context.Context) (state, error) {
+func (s *service) read(ctx context.Context) (recordContents, error) {
 	ctx, cancel := context.WithTimeout(ctx, opTimeout)
 	defer cancel()
 	current, err := s.record.read(ctx)

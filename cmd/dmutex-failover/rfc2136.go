@@ -37,7 +37,7 @@ func newRFC2136Record(s *service, server, key string) (record, error) {
 	return &rfc2136Record{s, server, dns.Fqdn(parts[0]), dns.CanonicalName(parts[1]), parts[2]}, nil
 }
 
-func (r *rfc2136Record) read(ctx context.Context) (current state, err error) {
+func (r *rfc2136Record) read(ctx context.Context) (current recordContents, err error) {
 	fence := async(func() (uint64, error) { return r.readToken(ctx) })
 	answer, err := r.lookup(ctx, dns.Fqdn(r.service.Name), dns.StringToType[r.service.recordType()])
 	for _, rr := range answer {
@@ -87,7 +87,7 @@ func (r *rfc2136Record) lookup(ctx context.Context, name string, recordType uint
 // write sends one update. The server applies it only if the addresses and the token are unchanged
 // since they were read. Comparing the addresses alone would not be enough, because they may have
 // been changed and then restored.
-func (r *rfc2136Record) write(ctx context.Context, previous state, c change, token uint64) error {
+func (r *rfc2136Record) write(ctx context.Context, previous recordContents, c change, token uint64) error {
 	if previous.token >= token {
 		return fmt.Errorf("fencing token %d is too old: %s has %d; delete that record if another cluster wrote it",
 			token, r.fence(0).Header().Name, previous.token)

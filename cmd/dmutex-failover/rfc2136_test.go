@@ -106,18 +106,18 @@ func TestRFC2136RefusesLateWrites(t *testing.T) {
 		r, ctx := newTestRecord(t, s, at, validKey), t.Context()
 		first, second := s.Addresses[0], s.Addresses[1]
 		for _, token := range []uint64{0, 2} { // The first round has no TXT record yet.
-			old := wantState(t, r, zoneTTL, token, first, second)
+			old := wantContents(t, r, zoneTTL, token, first, second)
 			must(t, r.write(ctx, old, change{action: remove, addr: first}, token+1))
 			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "record has changed")
-			must(t, r.write(ctx, wantState(t, r, zoneTTL, token+1, second), change{action: add, addr: first}, token+2))
+			must(t, r.write(ctx, wantContents(t, r, zoneTTL, token+1, second), change{action: add, addr: first}, token+2))
 			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "record has changed") // The addresses are restored.
 		}
-		current := wantState(t, r, zoneTTL, 4, first, second)
+		current := wantContents(t, r, zoneTTL, 4, first, second)
 		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 3), "too old")
 		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 4), "too old")
 		current.addrs = append(current.addrs, second.Next()) // Simulate a manual removal, which keeps the token.
 		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 9), "record has changed")
-		wantState(t, r, zoneTTL, 4, first, second)
+		wantContents(t, r, zoneTTL, 4, first, second)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestRFC2136WritesWhatItCanRead(t *testing.T) {
 			wantError(t, err, want)
 			if want == "" {
 				must(t, s.record.write(t.Context(), current, change{action: add, addr: server(3)}, 9))
-				wantState(t, s.record, zoneTTL, 9, netip.MustParseAddr("192.0.2.1"), server(3))
+				wantContents(t, s.record, zoneTTL, 9, netip.MustParseAddr("192.0.2.1"), server(3))
 			}
 		})
 	}

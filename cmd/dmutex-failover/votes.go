@@ -11,10 +11,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
+// In this program, a vote is one site's published result of a health check, as in its logs, metrics
+// and documentation. It is unrelated to the votes and ballots of the dmutex protocol.
+
 const (
-	// pollInterval is how often a site counts the votes if no new vote is announced.
+	// pollInterval is how often a site counts the votes if it is not notified of a new vote.
 	pollInterval = time.Second
-	// votesLock is the shared lock through which the sites announce their new votes.
+	// votesLock is the shared lock through which the sites notify each other of new votes.
 	votesLock = "votes"
 )
 
@@ -32,9 +35,9 @@ const (
 	down    verdict = "down"
 )
 
-// ballot returns VERDICT/NAME/ADDRESS. A site reports that verdict for the address by holding the
+// votePrefix returns VERDICT/NAME/ADDRESS. A site reports that verdict for the address by holding the
 // lock with this prefix and the site's own name.
-func ballot(v verdict, s *service, addr netip.Addr) string {
+func votePrefix(v verdict, s *service, addr netip.Addr) string {
 	return string(v) + "/" + s.Name + "/" + addr.String()
 }
 
@@ -58,7 +61,7 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 		streak++
 		if streak == needed[seen] {
 			st.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
-			withdraw = st.vote(ctx, ballot(seen, s, addr), why)
+			withdraw = st.vote(ctx, votePrefix(seen, s, addr), why)
 		}
 		if seen == unknown && streak == 1 && ctx.Err() == nil {
 			st.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
@@ -71,20 +74,20 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 	}
 }
 
-// vote publishes a check result to the other sites by holding the lock ballot/SITE in the
+// vote publishes a check result to the other sites by holding the lock PREFIX/SITE in the
 // background. It acquires the lock again after a loss. The returned function withdraws the result
 // by releasing the lock.
-func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) {
+func (st *site) vote(ctx context.Context, prefix, why string) (withdraw func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	// A label must not contain control characters, and ASCII can be truncated at any byte.
 	label := strings.Trim(strconv.QuoteToASCII(why), `"`)
 	hold := func(ctx context.Context, _ *dmutex.Lease) error {
 		st.requestCount()
-		st.announce(ctx)
+		st.notifySites(ctx)
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	m := st.node.Mutex(ballot+"/"+st.node.Name(), dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
+	m := st.node.Mutex(prefix+"/"+st.node.Name(), dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
 	var wg sync.WaitGroup
 	// Ignore the error: the node logs why a lock is lost, and which members do not answer.
 	wg.Go(func() { _ = m.Lead(ctx, hold) })
@@ -94,10 +97,10 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	}
 }
 
-// announce makes the other sites count a new vote at once. It holds votesLock as a reader until
+// notifySites makes the other sites count a new vote at once. It holds votesLock as a reader until
 // their next poll would have found the vote anyway.
-func (st *site) announce(ctx context.Context) {
-	// Ignore the error: without the announcement, the vote only counts a little later.
+func (st *site) notifySites(ctx context.Context) {
+	// Ignore the error: without the notification, the vote only counts a little later.
 	_ = st.node.Mutex(votesLock, dmutex.WithShared()).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
 		wait(ctx, time.After(pollInterval))
 		return nil
@@ -127,8 +130,8 @@ func (st *site) count(ctx context.Context) (votes, error) {
 		// Members remember the lock of a dead site until it expires, so count a lock only if the
 		// site that holds it has confirmed that itself.
 		for _, h := range lock.Holders {
-			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own && h.Holds && h.Confirmed {
-				all[ballot] = append(all[ballot], h.Node)
+			if prefix, own := strings.CutSuffix(lock.Name, "/"+h.Node); own && h.Holds && h.Confirmed {
+				all[prefix] = append(all[prefix], h.Node)
 			}
 		}
 	}
