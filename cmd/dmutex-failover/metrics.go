@@ -12,17 +12,6 @@ import (
 	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
-// recordDecision logs a decision and counts it in the metrics. The decisions that need the
-// attention of an operator are warnings.
-func (st *site) recordDecision(s *service, decision string, fields ...any) {
-	st.metrics.decisions.WithLabelValues(s.Name, decision).Inc()
-	if log := st.log.With("service", s.Name); decision == "failed" || decision == "kept" {
-		log.Warn(decision, fields...)
-	} else {
-		log.Info(decision, fields...)
-	}
-}
-
 // exporter holds the Prometheus metrics of a site.
 type exporter struct {
 	votes     *prometheus.GaugeVec

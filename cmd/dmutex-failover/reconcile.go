@@ -180,3 +180,14 @@ func (st *site) confirm(ctx context.Context, s *service, conditions []condition)
 		return nil
 	}
 }
+
+// recordDecision logs a decision and counts it in the metrics. The decisions that need the
+// attention of an operator are warnings.
+func (st *site) recordDecision(s *service, decision string, fields ...any) {
+	st.metrics.decisions.WithLabelValues(s.Name, decision).Inc()
+	if log := st.log.With("service", s.Name); decision == "failed" || decision == "kept" {
+		log.Warn(decision, fields...)
+	} else {
+		log.Info(decision, fields...)
+	}
+}
