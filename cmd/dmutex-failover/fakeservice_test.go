@@ -96,22 +96,25 @@ func (fake *fakeService) locked(f func()) {
 	f()
 }
 
-// fail makes server n fail its check at the given number of sites, and pass it at the other sites.
-func (fake *fakeService) fail(n byte, sites int) {
-	fake.locked(func() { fake.failingSites[server(n)] = fake.cluster.Names()[:sites] })
+// atSites is the number of sites at which a check fails.
+type atSites int
+
+// fail makes a server fail its check at the given number of sites, and pass it at the other sites.
+func (fake *fakeService) fail(addr netip.Addr, sites atSites) {
+	fake.locked(func() { fake.failingSites[addr] = fake.cluster.Names()[:sites] })
 }
 
-// failAll makes the checks of the given servers fail at all sites.
-func (fake *fakeService) failAll(numbers ...byte) {
+// failEverywhere makes the checks of the given servers fail at all sites.
+func (fake *fakeService) failEverywhere(numbers ...byte) {
 	for _, n := range numbers {
-		fake.fail(n, len(fake.cluster.Names()))
+		fake.fail(server(n), atSites(len(fake.cluster.Names())))
 	}
 }
 
 // restore makes the checks of the given servers succeed at all sites.
 func (fake *fakeService) restore(numbers ...byte) {
 	for _, n := range numbers {
-		fake.fail(n, 0)
+		fake.fail(server(n), atSites(0))
 	}
 }
 
@@ -137,7 +140,7 @@ func (fake *fakeService) expectWrites(after time.Duration, writes string) {
 // stallWriter makes server 1 fail, and returns the site whose write then blocks.
 func (fake *fakeService) stallWriter() (writer string) {
 	fake.locked(func() { fake.writeDelay = time.Hour })
-	fake.fail(1, 5)
+	fake.failEverywhere(1)
 	fake.expectWrites(5*time.Second, "")
 	fake.locked(func() { writer, fake.writeDelay = fake.writer, 0 })
 	return writer

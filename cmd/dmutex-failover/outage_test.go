@@ -12,7 +12,7 @@ func fourServers() service { return service{Addresses: servers(1, 2, 3, 4)} }
 
 func TestTheRecordIsUnchangedWhenAllServersFail(t *testing.T) {
 	withService(t, testConfig(), fourServers(), func(fake *fakeService) {
-		fake.failAll(1, 2, 3, 4)
+		fake.failEverywhere(1, 2, 3, 4)
 		fake.expectWrites(30*time.Second, "")
 		if got := fake.decisions("kept"); got < 5 {
 			fake.t.Errorf("the sites logged %v warnings, want at least one from each of the 5 sites", got)
@@ -36,7 +36,7 @@ func TestTheRecordIsUnchangedWhenAnOutageIsDetectedAtDifferentTimes(t *testing.T
 			cfg.Failures, cfg.Timeout = tt.failures, 5*time.Second
 			withService(t, cfg, fourServers(), func(fake *fakeService) {
 				fake.delay(tt.latency, 2, 3, 4)
-				fake.failAll(1, 2, 3, 4)
+				fake.failEverywhere(1, 2, 3, 4)
 				fake.expectWrites(time.Minute, "")
 			})
 		})
@@ -49,7 +49,7 @@ func TestTheRecordIsUnchangedWhenRecoveryIsDetectedAtDifferentTimes(t *testing.T
 	cfg.Successes, cfg.Timeout = 1, 5*time.Second
 	withService(t, cfg, fourServers(), func(fake *fakeService) {
 		fake.delay(3*time.Second, 2, 3, 4)
-		fake.failAll(1, 2, 3, 4)
+		fake.failEverywhere(1, 2, 3, 4)
 		fake.expectWrites(time.Minute, "")
 		fake.restore(1, 2, 3, 4)
 		fake.expectWrites(time.Minute, "")
@@ -58,7 +58,7 @@ func TestTheRecordIsUnchangedWhenRecoveryIsDetectedAtDifferentTimes(t *testing.T
 
 func TestOnlyAServerThatStaysDownAfterAnOutageIsRemoved(t *testing.T) {
 	withService(t, testConfig(), fourServers(), func(fake *fakeService) {
-		fake.failAll(1, 2, 3, 4)
+		fake.failEverywhere(1, 2, 3, 4)
 		fake.expectWrites(time.Minute, "")
 		for _, n := range []byte{1, 2, 3} {
 			fake.restore(n)
@@ -73,10 +73,10 @@ func TestOnlyAServerThatStaysDownAfterAnOutageIsRemoved(t *testing.T) {
 func TestRemovalRequiresAgreementThatAnotherAddressIsUp(t *testing.T) {
 	withTwoServers(t, testConfig(), func(fake *fakeService) {
 		fake.cluster.Kill("n05")
-		fake.fail(2, 2) // Two sites vote down, and two sites vote up.
-		fake.failAll(1)
+		fake.fail(server(2), atSites(2)) // Two sites vote down, and two sites vote up.
+		fake.failEverywhere(1)
 		fake.expectWrites(time.Minute, "")
-		fake.fail(2, 1)
+		fake.fail(server(2), atSites(1))
 		fake.expectWrites(time.Minute, "remove 1")
 	})
 }
@@ -84,7 +84,7 @@ func TestRemovalRequiresAgreementThatAnotherAddressIsUp(t *testing.T) {
 func TestAnUncheckedAddressDoesNotAllowARemoval(t *testing.T) {
 	withService(t, testConfig(), service{Addresses: servers(1)}, func(fake *fakeService) {
 		fake.locked(func() { fake.addrs = servers(1, 9) })
-		fake.failAll(1)
+		fake.failEverywhere(1)
 		fake.expectWrites(time.Minute, "")
 	})
 }
@@ -92,7 +92,7 @@ func TestAnUncheckedAddressDoesNotAllowARemoval(t *testing.T) {
 func TestSitesWithoutFileDescriptorsDoNotRemoveAnAddress(t *testing.T) {
 	withTwoServers(t, testConfig(), func(fake *fakeService) {
 		fake.locked(func() { fake.failure = dialError("socket", syscall.EMFILE) })
-		fake.failAll(1)
+		fake.failEverywhere(1)
 		fake.expectWrites(time.Minute, "")
 	})
 }

@@ -14,9 +14,9 @@ func TestAStandbyIsPublishedOnlyWhileNoPrimaryIsUp(t *testing.T) {
 	s := service{Addresses: servers(1, 2), Standby: servers(8, 9)}
 	withService(t, testConfig(), s, func(fake *fakeService) {
 		fake.expectWrites(time.Minute, "")
-		fake.failAll(1)
+		fake.failEverywhere(1)
 		fake.expectWrites(time.Minute, "remove 1")
-		fake.failAll(2)
+		fake.failEverywhere(2)
 		fake.expectWrites(time.Minute, "add 8, remove 2, add 9")
 		fake.restore(1)
 		fake.expectWrites(time.Minute, "add 1, remove 8, remove 9")
@@ -26,11 +26,11 @@ func TestAStandbyIsPublishedOnlyWhileNoPrimaryIsUp(t *testing.T) {
 func TestOnlyAStandbyThatIsUpIsPublished(t *testing.T) {
 	s := service{Addresses: servers(1), Standby: servers(8, 9)}
 	withService(t, testConfig(), s, func(fake *fakeService) {
-		fake.failAll(1, 8, 9)
+		fake.failEverywhere(1, 8, 9)
 		fake.expectWrites(time.Minute, "")
 		fake.restore(9)
 		fake.expectWrites(time.Minute, "add 9, remove 1")
-		fake.failAll(9)
+		fake.failEverywhere(9)
 		fake.expectWrites(time.Minute, "")
 		fake.restore(8)
 		fake.expectWrites(time.Minute, "add 8, remove 9")
@@ -40,13 +40,13 @@ func TestOnlyAStandbyThatIsUpIsPublished(t *testing.T) {
 func TestAStandbyIsNotPublishedWhileTheSitesDisagreeAboutAPrimary(t *testing.T) {
 	withService(t, testConfig(), primaryAndStandby(), func(fake *fakeService) {
 		fake.cluster.Kill("n05")
-		fake.fail(1, 2) // Two sites vote down, and two sites vote up.
+		fake.fail(server(1), atSites(2)) // Two sites vote down, and two sites vote up.
 		fake.expectWrites(time.Minute, "")
-		fake.fail(1, 3)
+		fake.fail(server(1), atSites(3))
 		fake.expectWrites(time.Minute, "add 8, remove 1")
-		fake.fail(1, 2)
+		fake.fail(server(1), atSites(2))
 		fake.expectWrites(time.Minute, "")
-		fake.fail(1, 1)
+		fake.fail(server(1), atSites(1))
 		fake.expectWrites(time.Minute, "add 1, remove 8")
 	})
 }
@@ -64,7 +64,7 @@ func TestAStandbyIsNotPublishedWhenItsRecoveryIsDetectedFirst(t *testing.T) {
 	cfg.Successes, cfg.Timeout = 1, 5*time.Second
 	withService(t, cfg, primaryAndStandby(), func(fake *fakeService) {
 		fake.delay(4*time.Second, 1)
-		fake.failAll(1, 8)
+		fake.failEverywhere(1, 8)
 		fake.expectWrites(time.Minute, "")
 		fake.restore(1, 8)
 		fake.expectWrites(time.Minute, "")
@@ -75,7 +75,7 @@ func TestAStandbyStaysWhenThePrimaryFailsDuringFailback(t *testing.T) {
 	cfg := testConfig()
 	cfg.Timeout = 5 * time.Second
 	withService(t, cfg, primaryAndStandby(), func(fake *fakeService) {
-		fake.failAll(1)
+		fake.failEverywhere(1)
 		fake.expectWrites(time.Minute, "add 8, remove 1")
 		fake.locked(func() { fake.writeDelay = 2 * time.Second })
 		fake.restore(1)
