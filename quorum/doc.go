@@ -17,16 +17,16 @@
 //	.-+-.   .-+-.   .-+-.    .-+--.
 //	1   3   5   7   9   11   13   15
 //
-// The left subtree of a tree with n nodes has (n-1)/2 nodes. That number is rounded up to an odd
-// number if n is odd, and rounded down if n is even. With an odd number of members, every inner
-// node therefore has two children. With an even number, exactly one node has a single child.
+// The left subtree of a tree with n vertices has (n-1)/2 vertices. That number is rounded up to an
+// odd number if n is odd, and rounded down if n is even. With an odd number of members, every inner
+// vertex therefore has two children. With an even number, exactly one vertex has a single child.
 //
 // The root is in more quorums than any other member. To spread that load, the members are rotated
 // by a different amount for each lock. See [Rotation].
 //
 // # Quorums
 //
-// The quorum of a leaf is the leaf itself. A quorum of an inner node v has one of two forms:
+// The quorum of a leaf is the leaf itself. A quorum of an inner vertex v has one of two forms:
 //
 //   - It consists of v and a quorum of one child of v.
 //   - It consists of a quorum of every child of v. This form is used when v is down.
@@ -37,7 +37,7 @@
 // # Why any two quorums intersect
 //
 // The proof is by induction on the height. Two quorums of a leaf both contain that leaf. For two
-// quorums of an inner node v, there are three cases:
+// quorums of an inner vertex v, there are three cases:
 //
 //   - Both contain v, so they intersect in v.
 //   - One contains v and a quorum of some child. The other contains a quorum of every child,

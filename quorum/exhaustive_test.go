@@ -189,7 +189,7 @@ func TestMinimalQuorums(t *testing.T) {
 }
 
 // In a perfect tree, the quorum is a path if all members are up, and the set of leaves if all inner
-// nodes have failed.
+// vertices have failed.
 func TestPerfectTreeSizes(t *testing.T) {
 	for k := 1; k <= 7; k++ {
 		n := 1<<k - 1

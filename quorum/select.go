@@ -7,12 +7,12 @@ import "math"
 func (t *Tree) Contains(s Set) bool { return t.contains(t.root, s) }
 
 func (t *Tree) contains(v int, s Set) bool {
-	n := t.nodes[v]
+	n := t.vertices[v]
 	switch {
 	case n.right == none:
 		return s.Has(v)
 	case n.left == none:
-		// The tree node v has a single child. Every quorum of the subtree of v includes a quorum of
+		// The tree vertex v has a single child. Every quorum of the subtree of v includes a quorum of
 		// that child, and the child's quorum suffices, so it does not matter whether v is in s.
 		return t.contains(n.right, s)
 	case s.Has(v):
@@ -30,7 +30,7 @@ func (t *Tree) contains(v int, s Set) bool {
 func (t *Tree) Bottleneck(value []int64) int64 { return t.bottleneck(t.root, value) }
 
 func (t *Tree) bottleneck(v int, value []int64) int64 {
-	n := t.nodes[v]
+	n := t.vertices[v]
 	if n.right == none {
 		return value[v]
 	}
@@ -48,7 +48,7 @@ func (t *Tree) bottleneck(v int, value []int64) int64 {
 func (t *Tree) Missing(s Set) Set { return t.missing(t.root, s) }
 
 func (t *Tree) missing(v int, s Set) Set {
-	n := t.nodes[v]
+	n := t.vertices[v]
 	own := bit(v).Minus(s)
 	if n.right == none {
 		return own
@@ -72,7 +72,7 @@ func (t *Tree) missing(v int, s Set) Set {
 //
 // Select never bypasses a member that is up, whatever its cost, because a bypass needs a quorum of
 // each child instead of just one. If all members are up, the result is therefore one path from the
-// root to a leaf. Select does not bypass an inner node with a single child either, although the
+// root to a leaf. Select does not bypass an inner vertex with a single child either, although the
 // child's quorum alone would suffice.
 //
 // If self is a member that is up, Select prefers the quorums that contain self. A node that is not
@@ -92,7 +92,7 @@ func (t *Tree) missing(v int, s Set) Set {
 func (t *Tree) Select(up Set, self int, cost []int64) (Set, bool) {
 	s := search{tree: t, up: up, self: self, cost: cost}
 	if t.has(self) && up.Has(self) {
-		for v := self; v != none; v = t.nodes[v].parent {
+		for v := self; v != none; v = t.vertices[v].parent {
 			s.path = s.path.With(v)
 		}
 	}
@@ -140,7 +140,7 @@ func (s *search) costOf(v int) int64 {
 // branches returns the children through which a quorum may continue below v. A child that is
 // missing, or that does not lead to self when the other child does, is none.
 func (s *search) branches(v int) (left, right int) {
-	n := s.tree.nodes[v]
+	n := s.tree.vertices[v]
 	switch {
 	case n.left != none && s.path.Has(n.left):
 		return n.left, none
@@ -155,7 +155,7 @@ func (s *search) minMaxCost(v int) int64 {
 	if v == none {
 		return impossible
 	}
-	n := s.tree.nodes[v]
+	n := s.tree.vertices[v]
 	up := s.up.Has(v)
 	switch {
 	case up && n.right == none:
@@ -183,7 +183,7 @@ func (s *search) cheapest(v int) choice {
 	if v == none {
 		return choice{}
 	}
-	n := s.tree.nodes[v]
+	n := s.tree.vertices[v]
 	if s.up.Has(v) {
 		p := s.costOf(v)
 		own := choice{set: bit(v), sum: p, ok: p <= s.limit}

@@ -54,7 +54,7 @@ func TestSelectLooksAtTheWhole(t *testing.T) {
 	}
 }
 
-// A node with a single child is selected like any other node when it is up.
+// A vertex with a single child is selected like any other vertex when it is up.
 func TestSelectSingleChild(t *testing.T) {
 	tree := mustNew(t, 2, 0) // 0 is the parent of 1.
 	for _, c := range []struct {

@@ -12,18 +12,18 @@ var (
 	ErrRotation = errors.New("quorum: rotation out of range")
 )
 
-// none represents a missing node, such as the child of a leaf or the parent of the root.
+// none represents a missing vertex, such as the child of a leaf or the parent of the root.
 const none = -1
 
 // Tree is the layout of a set of members under one rotation. A Tree is immutable. Create one with
 // [New], because the zero value is not usable.
 type Tree struct {
-	root  int
-	nodes []node // The nodes, indexed by member.
+	root     int
+	vertices []vertex // The vertices, indexed by member.
 }
 
-// node is one member's position in the tree. An only child is always the right child.
-type node struct {
+// vertex is one member's place in the tree. An only child is always the right child.
+type vertex struct {
 	left, right, parent int
 }
 
@@ -39,24 +39,24 @@ func New(n, rotation int) (*Tree, error) {
 	if rotation < 0 || rotation >= n {
 		return nil, fmt.Errorf("%w: %d of %d members; use 0 to %d, as Rotation gives", ErrRotation, rotation, n, n-1)
 	}
-	t := &Tree{nodes: make([]node, n)}
+	t := &Tree{vertices: make([]vertex, n)}
 	t.root = t.layOut(0, n, rotation, none)
 	return t, nil
 }
 
 // layOut builds the subtree for size positions, starting at first, and returns the member at its
-// root. An odd size is split into two odd sizes, so that no node has a single child. An even size
-// leaves one even subtree at each level, down to the only node that has a single child.
+// root. An odd size is split into two odd sizes, so that no vertex has a single child. An even size
+// leaves one even subtree at each level, down to the only vertex that has a single child.
 func (t *Tree) layOut(first, size, rotation, parent int) int {
 	if size == 0 {
 		return none
 	}
 	left := (size - 1) / 2
 	if size%2 == 1 && size > 1 {
-		left |= 1
+		left |= 1 // Round up to an odd number, which makes the size of the right subtree odd too.
 	}
-	v := (first + left + rotation) % len(t.nodes)
-	t.nodes[v] = node{
+	v := (first + left + rotation) % len(t.vertices)
+	t.vertices[v] = vertex{
 		left:   t.layOut(first, left, rotation, v),
 		right:  t.layOut(first+left+1, size-left-1, rotation, v),
 		parent: parent,
@@ -65,7 +65,7 @@ func (t *Tree) layOut(first, size, rotation, parent int) int {
 }
 
 // Size returns the number of members.
-func (t *Tree) Size() int { return len(t.nodes) }
+func (t *Tree) Size() int { return len(t.vertices) }
 
 // Root returns the member at the root.
 func (t *Tree) Root() int { return t.root }
@@ -76,7 +76,7 @@ func (t *Tree) Children(i int) (left, right int) {
 	if !t.has(i) {
 		return none, none
 	}
-	return t.nodes[i].left, t.nodes[i].right
+	return t.vertices[i].left, t.vertices[i].right
 }
 
 // Parent returns the parent of member i. It returns -1 if i is the root or is not a member.
@@ -84,10 +84,10 @@ func (t *Tree) Parent(i int) int {
 	if !t.has(i) {
 		return none
 	}
-	return t.nodes[i].parent
+	return t.vertices[i].parent
 }
 
-func (t *Tree) has(i int) bool { return i >= 0 && i < len(t.nodes) }
+func (t *Tree) has(i int) bool { return i >= 0 && i < len(t.vertices) }
 
 // Majority returns the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }

@@ -29,8 +29,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// For every size, the members are in order and the subtrees have the documented sizes. No node has
-// a single child if n is odd, and exactly one node has if n is even.
+// For every size, the members are in order and the subtrees have the documented sizes. No vertex has
+// a single child if n is odd, and exactly one vertex has if n is even.
 func TestShape(t *testing.T) {
 	for n := 1; n <= MaxMembers; n++ {
 		tree := mustNew(t, n, 0)
@@ -42,7 +42,7 @@ func TestShape(t *testing.T) {
 			t.Errorf("n=%d: the tree holds %d members", n, got)
 		}
 		if want := 1 - n%2; lone != want {
-			t.Errorf("n=%d: %d nodes with one child; want %d", n, lone, want)
+			t.Errorf("n=%d: %d vertices with one child; want %d", n, lone, want)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func checkSubtree(t *testing.T, tree *Tree, v, parent, lo, hi, depth int, lone *
 	t.Helper()
 	if lo == hi {
 		if v != -1 {
-			t.Errorf("n=%d: node %d stands where none should", tree.Size(), v)
+			t.Errorf("n=%d: vertex %d stands where none should", tree.Size(), v)
 		}
 		return 0
 	}
@@ -125,7 +125,7 @@ func TestRotationsAreIsomorphic(t *testing.T) {
 	}
 }
 
-// These numbers are part of the protocol, so members of different versions must agree on them.
+// The rotation of a lock's tree is part of the protocol, so all versions must compute the same one.
 func TestRotationNeverChanges(t *testing.T) {
 	for _, c := range []struct {
 		lock string
@@ -178,7 +178,7 @@ func TestMajority(t *testing.T) {
 // depth returns the number of ancestors of member i. It returns -1 if i is not a member.
 func (t *Tree) depth(i int) int {
 	depth := none
-	for ; t.has(i); i = t.nodes[i].parent {
+	for ; t.has(i); i = t.vertices[i].parent {
 		depth++
 	}
 	return depth
