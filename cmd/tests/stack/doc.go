@@ -20,6 +20,7 @@
 //   - gauges in conservation_test.go: what must return to zero
 //   - boundedTables in tables_test.go: what must stop no other work while it is full
 //
+// The larger workloads are in workloads_*_test.go, with the checks that only they need.
 // stories_test.go has fixed stories in the same simulation, most of them at the default lease TTL.
 //
 // Each checker states a promise of the documentation, and tolerates no violation of it.
