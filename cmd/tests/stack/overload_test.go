@@ -180,10 +180,10 @@ func (o *overload) plainCall() func(context.Context) error {
 		deadline, _ := ctx.Deadline()
 		request := map[string]any{"wait_ms": time.Until(deadline).Milliseconds()}
 		var lease wire.LeaseResponse
-		if err := p.call(o.ctx, http.MethodPost, name, "acquire", nil, request, &lease); err != nil {
+		if err := p.doLockRequest(o.ctx, http.MethodPost, name, "acquire", nil, request, &lease); err != nil {
 			return err
 		}
-		return p.call(o.ctx, http.MethodPost, name, "release", nil, wire.ReleaseRequest{Secret: lease.Secret}, &struct{}{})
+		return p.doLockRequest(o.ctx, http.MethodPost, name, "release", nil, wire.ReleaseRequest{Secret: lease.Secret}, &struct{}{})
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	dmutexproxy "github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -56,7 +56,7 @@ func (a *agent) checkRestedReadiness() {
 
 // checkRest checks that a monitored client in a healthy cluster is ready and almost silent.
 func (a *agent) checkRest() {
-	time.Sleep(dmutexproxy.WatchLinger + 3*ttl) // The latest watch ends, and the client begins to rest.
+	time.Sleep(proxy.WatchLinger + 3*ttl) // The latest watch ends, and the client begins to rest.
 	before := a.scrape()["dmutex_messages_total"]
 	ready := a.monitor(20 * ttl)
 	// Two rounds can fall into that time, and each KeepAlive has a reply.

@@ -20,7 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	limits "github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -66,9 +66,11 @@ func readResponse(conn net.Conn) (int, []byte, error) {
 	return response.StatusCode, text, err
 }
 
-// call makes one call for a lock, and decodes its result or its error.
-func (p plainClient) call(ctx context.Context, method, name, call string, header http.Header, body, result any) error {
-	code, text, err := p.do(ctx, method, "/v1/locks/"+url.PathEscape(name)+"/"+call, header, body)
+// doLockRequest sends a request to /v1/locks/NAME/ENDPOINT, and decodes its result or its error.
+func (p plainClient) doLockRequest(
+	ctx context.Context, method, name, endpoint string, header http.Header, body, result any,
+) error {
+	code, text, err := p.do(ctx, method, "/v1/locks/"+url.PathEscape(name)+"/"+endpoint, header, body)
 	if err != nil {
 		return err
 	}
@@ -97,12 +99,12 @@ func (l *plainLease) remaining() time.Duration {
 	return max(0, time.Duration(l.deadline.Load())-l.caller.machine.Now())
 }
 
-// extend makes an acquire, a renew or a watch call, and computes the deadline by the documented
-// rules.
-func (l *plainLease) extend(call string, body any) (response wire.LeaseResponse, err error) {
-	err = l.caller.call(fmt.Sprintf("posts %s of %s", call, l.name), func(ctx context.Context) error {
+// extend posts to the endpoint "acquire", "renew" or "watch", and computes the deadline by the
+// documented rules.
+func (l *plainLease) extend(endpoint string, body any) (response wire.LeaseResponse, err error) {
+	err = l.caller.call(fmt.Sprintf("posts %s of %s", endpoint, l.name), func(ctx context.Context) error {
 		sent := l.caller.machine.Now()
-		err := l.call(ctx, http.MethodPost, l.name, call, nil, body, &response)
+		err := l.doLockRequest(ctx, http.MethodPost, l.name, endpoint, nil, body, &response)
 		if err == nil {
 			deadline := int64(sent + time.Duration(response.ValidMS)*time.Millisecond)
 			l.deadline.Store(max(l.deadline.Load(), deadline, response.DeadlineNS))
@@ -112,7 +114,8 @@ func (l *plainLease) extend(call string, body any) (response wire.LeaseResponse,
 	return response, err
 }
 
-// renew renews the lease. It often uses a watch, whose response comes long after the renewal.
+// renew renews the lease. Half of the time it uses the endpoint "watch". That endpoint is a long
+// poll on the caller's own lease: it renews the lease at once, but responds much later.
 func (l *plainLease) renew() (err error) {
 	c := l.caller
 	if c.oneIn(2) {
@@ -127,7 +130,7 @@ func (l *plainLease) renew() (err error) {
 func (l *plainLease) value(ctx context.Context, method string, body any) (v status.Value, err error) {
 	l.sequence++
 	header := http.Header{"Lease-Secret": {l.secret}, "Lease-Sequence": {strconv.Itoa(l.sequence)}}
-	err = l.call(ctx, method, l.name, "value", header, body, &v)
+	err = l.doLockRequest(ctx, method, l.name, "value", header, body, &v)
 	if e, ok := errors.AsType[*status.Error](err); ok && e.Value != nil {
 		v = *e.Value
 	}
@@ -151,7 +154,7 @@ func (l *plainLease) write(ctx context.Context, w client.Write) (status.Value, e
 func holdOverPlainHTTP(c *caller) {
 	l := &plainLease{plainClient: plainClient{c.process, pick(c.random, c.addrs...)}, caller: c, name: c.hotName()}
 	acquired, err := l.extend("acquire", map[string]any{
-		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(limits.MinLeaseTTL, 2*ttl).Milliseconds(), "token": c.oneIn(2),
+		"wait_ms": pick(c.random, 0, 2000), "ttl_ms": c.between(proxy.MinLeaseTTL, 2*ttl).Milliseconds(), "token": c.oneIn(2),
 		"boot_id": c.process.BootID(),
 	})
 	if err != nil {
@@ -173,7 +176,7 @@ func holdOverPlainHTTP(c *caller) {
 	if !c.oneIn(4) {
 		h.releasing.Store(true)
 		_ = c.call("posts release of "+l.name, func(ctx context.Context) error {
-			return l.call(ctx, http.MethodPost, l.name, "release", nil, wire.ReleaseRequest{Secret: l.secret}, &struct{}{})
+			return l.doLockRequest(ctx, http.MethodPost, l.name, "release", nil, wire.ReleaseRequest{Secret: l.secret}, &struct{}{})
 		})
 	}
 }
@@ -184,7 +187,7 @@ func abandonPoll(c *caller) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.between(ttl/10, 2*ttl))
 	defer cancel()
 	var holders wire.HoldersResponse
-	if p.call(ctx, http.MethodGet, "unused", "holders", nil, nil, &holders) == nil {
-		_ = p.call(ctx, http.MethodGet, "unused", "holders?wait_ms=3600000&index="+holders.Index, nil, nil, &holders)
+	if p.doLockRequest(ctx, http.MethodGet, "unused", "holders", nil, nil, &holders) == nil {
+		_ = p.doLockRequest(ctx, http.MethodGet, "unused", "holders?wait_ms=3600000&index="+holders.Index, nil, nil, &holders)
 	}
 }

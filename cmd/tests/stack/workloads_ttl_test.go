@@ -20,7 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
-	limits "github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -35,7 +35,7 @@ const (
 
 // ownTTL returns zero, or a TTL that suffices for calls that take the given number of round trips.
 func (sim *simulation) ownTTL(d random, trips time.Duration) time.Duration {
-	shortest := max(limits.MinLeaseTTL, 10*trips*sim.roundTrip)
+	shortest := max(proxy.MinLeaseTTL, 10*trips*sim.roundTrip)
 	longest := ttl - time.Millisecond
 	if sim.enables("change the ttl") {
 		longest = shortTTL
@@ -89,10 +89,10 @@ func holdWithHTTP(ctx context.Context, c *caller, a *agent, name string, opts cl
 	defer l.process.Kill()
 	request := wire.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: opts.TTL.Milliseconds(), Label: opts.Label, Shared: opts.Shared, Limit: opts.Limit}
 	var lease wire.LeaseResponse
-	err := l.call(ctx, http.MethodPost, name, "acquire", nil, request, &lease)
+	err := l.doLockRequest(ctx, http.MethodPost, name, "acquire", nil, request, &lease)
 	for err == nil {
 		time.Sleep(time.Duration(lease.ValidMS) * time.Millisecond / 3)
-		err = l.call(ctx, http.MethodPost, name, "renew", nil, wire.RenewRequest{Secret: lease.Secret}, &lease)
+		err = l.doLockRequest(ctx, http.MethodPost, name, "renew", nil, wire.RenewRequest{Secret: lease.Secret}, &lease)
 	}
 	c.notef("a caller at %s stops renewing %s: %v", a.name, name, err)
 }
@@ -124,7 +124,7 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 	for ctx.Err() == nil && held.Err() == nil {
 		// A pause freezes the clock of the process, and with it the remaining time.
 		deadline.Store(int64(process.Now() + lease.Remaining()))
-		time.Sleep(limits.MinLeaseTTL / 4)
+		time.Sleep(proxy.MinLeaseTTL / 4)
 	}
 	if held.Err() != nil && h.danger() == 0 && !strings.Contains(context.Cause(held).Error(), string(status.ReasonForced)) {
 		c.foundf("liveness: a lease of the library is lost without a hazard", "%s: %v", h.id, context.Cause(held))
