@@ -37,13 +37,13 @@ type monitor struct {
 
 // lateness is the worst scheduling delay that a monitor has observed.
 type lateness struct {
-	second time.Duration // The highest sum of delays within one second.
-	pause  time.Duration // The longest single delay.
+	sumPerSecond time.Duration // The highest sum of delays within one second.
+	longestPause time.Duration // The longest single delay.
 }
 
 func (l lateness) String() string {
 	return fmt.Sprintf("the machine stalled for up to %v within one second, and its longest pause was %v",
-		l.second, l.pause)
+		l.sumPerSecond, l.longestPause)
 }
 
 // startMonitor starts a monitor. The caller must call end.
@@ -96,6 +96,6 @@ func (m *meter) add(took time.Duration) {
 	m.sum += late - m.late[m.next]
 	m.late[m.next] = late
 	m.next = (m.next + 1) % window
-	m.worst.second = max(m.worst.second, m.sum)
-	m.worst.pause = max(m.worst.pause, late)
+	m.worst.sumPerSecond = max(m.worst.sumPerSecond, m.sum)
+	m.worst.longestPause = max(m.worst.longestPause, late)
 }

@@ -25,7 +25,7 @@ func TestMeterAddsUpOneSecond(t *testing.T) {
 		"not far apart": {func(m *meter) { m.add(2 * tick); ticks(m, window-2, tick); m.add(3 * tick) }, 3 * tick},
 	} {
 		var m meter
-		if test.ticks(&m); m.worst.second != test.want {
+		if test.ticks(&m); m.worst.sumPerSecond != test.want {
 			t.Errorf("%s: %v, want %v", name, m.worst, test.want)
 		}
 	}
@@ -34,7 +34,7 @@ func TestMeterAddsUpOneSecond(t *testing.T) {
 func TestMeterDistinguishesOnePauseFromManyDelays(t *testing.T) {
 	var m meter
 	ticks(&m, 50, tick+20*time.Millisecond)
-	if want := (lateness{second: time.Second, pause: 20 * time.Millisecond}); m.worst != want {
+	if want := (lateness{sumPerSecond: time.Second, longestPause: 20 * time.Millisecond}); m.worst != want {
 		t.Errorf("%+v, want %+v", m.worst, want)
 	}
 }
@@ -164,10 +164,10 @@ func tryStalled(t *testing.T, late lateness, f func(t testing.TB, number int)) (
 }
 
 func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
-	quiet := lateness{second: stallThreshold - 1}
-	busy := lateness{second: starvation - 1, pause: starvation - 1}
-	paused := lateness{second: starvation, pause: starvation}
-	starved := lateness{second: starvation, pause: tick}
+	quiet := lateness{sumPerSecond: stallThreshold - 1}
+	busy := lateness{sumPerSecond: starvation - 1, longestPause: starvation - 1}
+	paused := lateness{sumPerSecond: starvation, longestPause: starvation}
+	starved := lateness{sumPerSecond: starvation, longestPause: tick}
 	unmarked := func(t testing.TB) { t.Error("two holders") }
 	marked := func(t testing.TB) { Timing(t).Error("too late") }
 	skip := func(t testing.TB) { t.Skip("a program is missing") }
@@ -189,7 +189,7 @@ func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 		"marked, and in a cleanup": {paused, steps{inCleanup, marked}, 1, failed, 1, 0},
 		"unmarked, then skipped":   {paused, steps{unmarked, skip}, 1, failed, 1, 0},
 		"marked without a stall":   {quiet, steps{marked}, 1, failed, 1, 0},
-		"marked during a stall":    {lateness{second: stallThreshold}, steps{marked}, 2, passed, 3, 2},
+		"marked during a stall":    {lateness{sumPerSecond: stallThreshold}, steps{marked}, 2, passed, 3, 2},
 		"marked in every attempt":  {busy, steps{marked}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
 		"paused in every attempt":  {paused, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
 		"starved in every attempt": {starved, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
@@ -212,7 +212,7 @@ func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
 }
 
 func TestUnmarkedFailureInTheLastAttemptIsAVerdict(t *testing.T) {
-	result, _, _ := tryStalled(t, lateness{second: time.Hour, pause: time.Hour}, func(t testing.TB, number int) {
+	result, _, _ := tryStalled(t, lateness{sumPerSecond: time.Hour, longestPause: time.Hour}, func(t testing.TB, number int) {
 		Timing(t).Error("too late")
 		if number == maxAttempts {
 			t.Error("two holders")
@@ -224,7 +224,7 @@ func TestUnmarkedFailureInTheLastAttemptIsAVerdict(t *testing.T) {
 }
 
 func TestLogNamesTheTestTheAssertionAndTheStall(t *testing.T) {
-	_, _, lines := tryStalled(t, lateness{second: 3 * time.Second, pause: time.Second}, func(t testing.TB, _ int) {
+	_, _, lines := tryStalled(t, lateness{sumPerSecond: 3 * time.Second, longestPause: time.Second}, func(t testing.TB, _ int) {
 		Timing(t).Fatalf("too\n%s", "late")
 	})
 	if len(lines) != maxAttempts {

@@ -50,9 +50,9 @@ func try(t testing.TB, f func(t testing.TB), measure func() (end func() lateness
 		end := measure()
 		result := run(t, f)
 		late := end()
-		leastLate = min(leastLate, late.second)
+		leastLate = min(leastLate, late.sumPerSecond)
 		summary := fmt.Sprintf("attempt %d failed with %s; %v", number, result.describe(), late)
-		switch decide(result, late.second, leastLate, number) {
+		switch decide(result, late.sumPerSecond, leastLate, number) {
 		case passed:
 			t.Log(late)
 			return
