@@ -34,6 +34,8 @@ const (
 	clusterTTL = 5 * time.Second
 	// clusterStartTime limits the start on an overloaded machine.
 	clusterStartTime = time.Minute
+	// exampleLock is the lock that the printed example command acquires.
+	exampleLock = "nightly"
 )
 
 // cluster is the state of "dmutexlab cluster".
@@ -119,7 +121,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if err := c.fleet.AwaitReady(ctx); err != nil {
 		return err
 	}
-	return c.fleet.AwaitMembers(ctx, "nightly")
+	return c.fleet.AwaitMembers(ctx, exampleLock)
 }
 
 // printUsage prints commands that need only a checkout and Go, and the status pages.
@@ -127,7 +129,7 @@ func (c *cluster) printUsage() {
 	names := c.fleet.Nodes()
 	fmt.Fprint(c.out, "The cluster is ready. Call its agents from another terminal, at the top of the repository:\n\n")
 	fmt.Fprintf(c.out, "  go run ./cmd/dmutex status %s\n", c.callerFlags(names[0]))
-	fmt.Fprintf(c.out, "  go run ./cmd/dmutex lock nightly %s -- go version\n", c.callerFlags(names[1]))
+	fmt.Fprintf(c.out, "  go run ./cmd/dmutex lock %s %s -- go version\n", exampleLock, c.callerFlags(names[1]))
 	fmt.Fprintf(c.out, "  go run ./cmd/dmutex events %s\n", c.callerFlags(names[2]))
 	fmt.Fprint(c.out, "\nEvery command works with every agent. Each agent also has a status page:\n\n")
 	for _, name := range names {

@@ -110,8 +110,8 @@ func TestClusterWorks(t *testing.T) {
 	})
 }
 
-// The printed commands work in a checkout. Other users can reach only the ports, which show the
-// status and grant nothing.
+// The printed commands work in a checkout. Other users cannot open the agents' sockets. They can
+// reach the TCP ports, which serve the status page but refuse to acquire a lock.
 func TestClusterIsUsableOnlyByItsUser(t *testing.T) {
 	t.Parallel()
 	u := readUsage(t, startCluster(t, lab(t, "cluster")))
@@ -170,19 +170,20 @@ func awaitNoTrace(t testing.TB, processes []string, dir string) {
 }
 
 func TestClusterLeavesNothingBehind(t *testing.T) {
-	const process, group = 1, -1
+	const process, group = 1, -1 // A negative pid makes kill(2) signal the process group.
+	const killed = -1            // The exit code of a process that a signal has killed.
 	for name, tc := range map[string]struct {
 		sig    syscall.Signal
 		target int
 		goRun  bool
-		status int // The status is -1 if the signal kills the process.
+		status int
 	}{
-		"Ctrl-C":            {syscall.SIGINT, group, false, 0},
-		"hangup":            {syscall.SIGHUP, group, false, 0},
-		"SIGTERM":           {syscall.SIGTERM, process, false, 0},
-		"SIGKILL":           {syscall.SIGKILL, process, false, -1},
-		"SIGKILL to all":    {syscall.SIGKILL, group, false, -1},
-		"SIGTERM to go run": {syscall.SIGTERM, process, true, -1},
+		"Ctrl-C":            {sig: syscall.SIGINT, target: group, status: 0},
+		"hangup":            {sig: syscall.SIGHUP, target: group, status: 0},
+		"SIGTERM":           {sig: syscall.SIGTERM, target: process, status: 0},
+		"SIGKILL":           {sig: syscall.SIGKILL, target: process, status: killed},
+		"SIGKILL to all":    {sig: syscall.SIGKILL, target: group, status: killed},
+		"SIGTERM to go run": {sig: syscall.SIGTERM, target: process, goRun: true, status: killed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
