@@ -23,10 +23,12 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	// SECRET is the members' secret on the hosts in PEERS. On any other host it is the clients'
+	// secret, and the node then runs as a client: it acquires locks, but does not vote.
 	node, err := dmutex.Start(dmutex.Config{
 		Name:        os.Getenv("NAME"), // A client needs no name.
 		Peers:       peers,
-		Credentials: dmutex.Secret(os.Getenv("SECRET")), // The clients' secret makes a client.
+		Credentials: dmutex.Secret(os.Getenv("SECRET")),
 		StateDir:    os.Getenv("STATE_DIRECTORY"),
 		Slog:        slog.Default(),
 	})
