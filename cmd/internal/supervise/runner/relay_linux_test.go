@@ -40,10 +40,10 @@ func TestRelayDeliversEachTerminationOnce(t *testing.T) {
 				}
 				switch s.who {
 				case "guard":
-					r.witness(unix.SIGTERM, s.at, true)
-					r.witness(unix.SIGTERM, s.at, false)
+					r.witness(unix.SIGTERM, s.at, byGuard)
+					r.witness(unix.SIGTERM, s.at, bySwitch)
 				case "guard alone":
-					r.witness(unix.SIGTERM, s.at, true)
+					r.witness(unix.SIGTERM, s.at, byGuard)
 				case "caller":
 					r.schedule(&machine.Action{Kind: machine.Forward, Event: machine.Event{Signal: unix.SIGTERM}}, s.at)
 				case "closes", "clock":
@@ -96,8 +96,8 @@ func deliveriesOf(series []reload) (times []time.Duration) {
 		if i := slices.IndexFunc(series, func(r reload) bool { return r.at == now }); i >= 0 {
 			if series[i].toAll {
 				times = append(times, now)
-				r.witness(unix.SIGHUP, now, true)
-				r.witness(unix.SIGHUP, now, false)
+				r.witness(unix.SIGHUP, now, byGuard)
+				r.witness(unix.SIGHUP, now, bySwitch)
 			}
 			r.schedule(forward, now)
 		}

@@ -52,10 +52,18 @@ type delivery struct {
 // covers reports whether the delivery has reached the given processes after a time.
 func (d delivery) covers(to reach, since time.Duration) bool { return d.reach >= to && d.at > since }
 
+// receiver is one of the two witnesses of a signal.
+type receiver bool
+
+const (
+	byGuard  receiver = true
+	bySwitch receiver = false
+)
+
 // receipt identifies a signal and the witness that has received it.
 type receipt struct {
-	signal  unix.Signal
-	byGuard bool
+	signal unix.Signal
+	by     receiver
 }
 
 func newRelay() relay {
@@ -68,13 +76,13 @@ func newRelay() relay {
 }
 
 // witness notes that one of the witnesses has received sig.
-func (r *relay) witness(sig unix.Signal, now time.Duration, byGuard bool) {
-	other := receipt{sig, !byGuard}
+func (r *relay) witness(sig unix.Signal, now time.Duration, by receiver) {
+	other := receipt{sig, !by}
 	if at, ok := r.witnessed[other]; ok && now < at+witnessWindow {
 		delete(r.witnessed, other)
 		r.recordDelivery(sig, now, toAll)
 	} else {
-		r.witnessed[receipt{sig, byGuard}] = now
+		r.witnessed[receipt{sig, by}] = now
 	}
 }
 

@@ -60,8 +60,9 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 	}
 }
 
-// This does not hold for SIGQUIT, SIGTERM, SIGPIPE and some others. The Go runtime catches them at
-// startup, and so forgets that they were ignored.
+// A signal that is ignored when dmutex starts is also ignored in the command. The exceptions are
+// SIGQUIT, SIGTERM, SIGPIPE and some others: the Go runtime catches them at startup, and so forgets
+// that they were ignored.
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
 	t.Parallel()
 	ignoring := []string{"sh", "-c", `trap "" HUP INT; exec "$@"`, "sh"}
