@@ -61,11 +61,19 @@ func newConnectivity(nodes []string, ttl, settle, now time.Duration) *connectivi
 	return c
 }
 
-// up records that a node is running. If fresh is set, the node has just started, and counts as
-// healthy only after the startup wait in which it grants no new lock.
-func (c *connectivity) up(node string, fresh bool, now time.Duration) {
+// upCause says why a node is running again.
+type upCause int
+
+const (
+	afterPause upCause = iota
+	afterStart
+)
+
+// up records that a node is running. A node that has just started counts as healthy only after the
+// startup wait, in which it grants no new lock.
+func (c *connectivity) up(node string, how upCause, now time.Duration) {
 	from := now
-	if fresh {
+	if how == afterStart {
 		from += c.startupWait
 	}
 	c.set(node, from, now)

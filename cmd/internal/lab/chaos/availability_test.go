@@ -26,22 +26,22 @@ func TestQuorateSeconds(t *testing.T) {
 		{"two nodes pause briefly", 0, func(w *connectivity) {
 			w.down("n01", second*3/2)
 			w.down("n02", second*3/2)
-			w.up("n01", false, second*16/10)
+			w.up("n01", afterPause, second*16/10)
 		}, []bool{true, false, true, true}},
 		{"two restart at once", 0, func(w *connectivity) {
 			w.down("n01", second/2)
 			w.down("n02", second/2)
-			w.up("n01", true, second*6/10) // ready at 1.7
-			w.up("n02", true, second*2)
+			w.up("n01", afterStart, second*6/10) // ready at 1.7
+			w.up("n02", afterStart, second*2)
 		}, []bool{false, false, true, true}},
 		{"two in turn, the second when the first is only just ready", second / 2, func(w *connectivity) {
 			w.down("n01", second/10)
-			w.up("n01", true, second*2/10) // ready at 1.3, counts from 1.8
+			w.up("n01", afterStart, second*2/10) // ready at 1.3, counts from 1.8
 			w.down("n02", second*15/10)
 		}, []bool{true, false, true, true}},
 		{"the same, without settling", 0, func(w *connectivity) {
 			w.down("n01", second/10)
-			w.up("n01", true, second*2/10)
+			w.up("n01", afterStart, second*2/10)
 			w.down("n02", second*15/10)
 		}, []bool{true, true, true, true}},
 		{"one way cut, and the third down", 0, func(w *connectivity) {
@@ -95,14 +95,14 @@ func TestDelaysAddUp(t *testing.T) {
 	for _, step := range []struct {
 		what    string
 		fault   *injection
-		active  bool
+		state   faultState
 		healthy bool
 	}{
-		{"one delay", first, true, true},
-		{"two delays", other, true, false},
-		{"the first is over", first, false, true},
+		{"one delay", first, faultOn, true},
+		{"two delays", other, faultOn, false},
+		{"the first is over", first, faultOff, true},
 	} {
-		i.relink(step.fault, step.active)
+		i.relink(step.fault, step.state)
 		if got := i.connectivity.now.majority(target.Now()); got != step.healthy {
 			t.Errorf("%s: a majority reaches each other: %v, want %v", step.what, got, step.healthy)
 		}

@@ -192,9 +192,9 @@ func (i *injector) apply(ctx context.Context, f *injection) error {
 		}
 		return nil
 	default:
-		i.relink(f, true)
+		i.relink(f, faultOn)
 		async.Sleep(ctx, f.For)
-		i.relink(f, false)
+		i.relink(f, faultOff)
 		return nil
 	}
 }
@@ -218,7 +218,7 @@ func (i *injector) outage(ctx context.Context, f *injection, end func(string) er
 		if err := i.run.target.Start(ctx, n); err != nil {
 			return err
 		}
-		i.markUp(n, true)
+		i.recordUp(n, afterStart)
 		i.run.notify(Event{Kind: Restarted, Node: n})
 	}
 	return nil
@@ -236,22 +236,29 @@ func (i *injector) pause(ctx context.Context, f *injection) error {
 		if err := i.run.target.Continue(n); err != nil {
 			return err
 		}
-		i.markUp(n, false)
+		i.recordUp(n, afterPause)
 	}
 	return nil
 }
 
-// markUp records that a node is running again. fresh is true if the node has just started and
-// grants no new lock yet.
-func (i *injector) markUp(node string, fresh bool) {
+// recordUp records that a node is running again.
+func (i *injector) recordUp(node string, how upCause) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.down[node] = false
-	i.connectivity.up(node, fresh, i.run.target.Now())
+	i.connectivity.up(node, how, i.run.target.Now())
 }
 
+// faultState says whether a fault affects the links.
+type faultState bool
+
+const (
+	faultOn  faultState = true
+	faultOff faultState = false
+)
+
 // relink activates or deactivates the effect of a fault on the links.
-func (i *injector) relink(f *injection, on bool) {
+func (i *injector) relink(f *injection, state faultState) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	now := i.run.target.Now()
@@ -260,7 +267,7 @@ func (i *injector) relink(f *injection, on bool) {
 		if i.links[way] == nil {
 			i.links[way] = make(map[*injection]bool)
 		}
-		if on {
+		if state == faultOn {
 			i.links[way][f] = true
 		} else {
 			delete(i.links[way], f)

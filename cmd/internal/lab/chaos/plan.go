@@ -132,7 +132,10 @@ func (p *planner) place(k Kind, at time.Duration) bool {
 		p.add(Fault{Kind: k, At: at, For: min(p.duration(k), p.For-at), Nodes: p.shuffled()[:1], Link: p.link(k)})
 		return true
 	}
-	nodes := p.healthy(at, k.kills() && at > p.For/2)
+	nodes := p.healthy(at)
+	if k.kills() && at > p.For/2 {
+		nodes = slices.DeleteFunc(nodes, func(n string) bool { return n == p.Veteran })
+	}
 	if len(nodes) == 0 || p.impaired(at) >= p.tolerated() {
 		return false
 	}
@@ -163,7 +166,7 @@ func (p *planner) placeRolling(at time.Duration) bool {
 	}
 	end := at + p.unit(step)*time.Duration(len(order))
 	again := p.rollingUntil > 0 && at < p.rollingUntil+p.For/3
-	if again || end >= p.For || len(p.healthy(at, false)) < len(p.Nodes) || p.tolerated() < 1 {
+	if again || end >= p.For || len(p.healthy(at)) < len(p.Nodes) || p.tolerated() < 1 {
 		return false
 	}
 	// One node at a time is down from now until the end of the rolling restart.
@@ -219,15 +222,12 @@ func (p *planner) tolerated() int { return (len(p.Nodes) - 1) / 2 }
 
 // impaired returns the number of nodes that are impaired at the given time.
 func (p *planner) impaired(at time.Duration) int {
-	return len(p.Nodes) - len(p.healthy(at, false))
+	return len(p.Nodes) - len(p.healthy(at))
 }
 
 // healthy returns the nodes that are healthy at the given time, in random order.
-func (p *planner) healthy(at time.Duration, spareVeteran bool) []string {
-	return slices.DeleteFunc(p.shuffled(), func(n string) bool {
-		spared := spareVeteran && n == p.Veteran
-		return p.healthyAt[n] > at || spared
-	})
+func (p *planner) healthy(at time.Duration) []string {
+	return slices.DeleteFunc(p.shuffled(), func(n string) bool { return p.healthyAt[n] > at })
 }
 
 func (p *planner) shuffled() []string {
