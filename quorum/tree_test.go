@@ -29,8 +29,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// For every size, the members are in order and the subtrees have the documented sizes. No vertex has
-// a single child if n is odd, and exactly one vertex has if n is even.
+// For every size, the members are in order and the subtrees have the documented sizes. No vertex
+// has a single child if n is odd, and exactly one vertex has if n is even.
 func TestShape(t *testing.T) {
 	for n := 1; n <= MaxMembers; n++ {
 		tree := mustNew(t, n, 0)

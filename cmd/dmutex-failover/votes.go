@@ -35,8 +35,8 @@ const (
 	down    verdict = "down"
 )
 
-// votePrefix returns VERDICT/NAME/ADDRESS. A site reports that verdict for the address by holding the
-// lock with this prefix and the site's own name.
+// votePrefix returns VERDICT/NAME/ADDRESS. A site reports that verdict for the address by holding
+// the lock with this prefix and the site's own name.
 func votePrefix(v verdict, s *service, addr netip.Addr) string {
 	return string(v) + "/" + s.Name + "/" + addr.String()
 }
