@@ -113,7 +113,7 @@ func (c *collector) message(mark *sim.Mark) string {
 	if mark.Message.Type.FromMember() && mark.Message.Vote == node.VoteMajority {
 		label += ", votes majority"
 	}
-	if c.teach {
+	if c.teach && mark.Kind != sim.MarkLost {
 		label += lesson(mark.Message)
 	}
 	if mark.Age >= c.ttl/16 {

@@ -78,8 +78,9 @@ func resumeScenarios() []Scenario {
 func checkpointScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name:     "rollback",
-			Shows:    "an older version runs between a clean stop and the next start; the checkpoint is too old by then",
+			Name: "rollback",
+			Shows: "an older version runs between a clean stop and the next start; " +
+				"the checkpoint is too old by then",
 			length:   3,
 			mutant:   "OldCheckpoint",
 			caughtBy: "exclusion",

@@ -16,8 +16,9 @@ func earlyTokenScenarios() []Scenario {
 			plays:    earlyTokenIsCached,
 		},
 		{
-			Name:     "bystander",
-			Shows:    "a member that grants a waiter accepts the holder's token; the holder waits for a granting member",
+			Name: "bystander",
+			Shows: "a member that grants a waiter accepts the holder's token; " +
+				"the holder waits for a granting member",
 			length:   1,
 			mutant:   "CommitWithoutGrants",
 			caughtBy: "tokens",
