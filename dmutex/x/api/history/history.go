@@ -208,7 +208,7 @@ func (h *History) Follow(node proxy.Target) error {
 	if node.Status().Membership.Role == status.RoleClient {
 		return node.Err() // Holders do not report to a client, so its timeline stays unknown.
 	}
-	return node.Go(func(_, stopped <-chan struct{}) { h.watch(stopped) })
+	return node.Go(func(_, stopped <-chan struct{}) { h.sampleStatus(stopped) })
 }
 
 // begin records that a node has just started.
@@ -219,9 +219,9 @@ func (h *History) begin(name string, leaseTTL time.Duration) {
 	h.quietUntil = h.started.Add(catchUpTime(leaseTTL))
 }
 
-// watch samples the status of the node until it stops. No event reports the loss of the quorum at
+// sampleStatus samples the status of the node until it stops. No event reports the loss of the quorum at
 // once, or a pause of this process.
-func (h *History) watch(stopped <-chan struct{}) {
+func (h *History) sampleStatus(stopped <-chan struct{}) {
 	for !async.Wait(sampleInterval, stopped) { // A ticker could fire twice in a row after a pause.
 		if time.Now().After(h.quietUntil) {
 			h.timeline.sample(new(h.node.Status()), time.Now())

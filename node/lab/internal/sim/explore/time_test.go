@@ -254,8 +254,8 @@ func nextExpiry(core *node.Core) node.Instant {
 	if member.FieldByName("starting").Bool() {
 		end = member.FieldByName("startup").FieldByName("at").Int()
 	}
-	timeout := n.FieldByName("shared").FieldByName("timing").FieldByName("sessionTimeout").Int()
-	for _, s := range member.FieldByName("sessionTable").FieldByName("sessions").Seq2() {
+	timeout := n.FieldByName("env").FieldByName("timing").FieldByName("sessionTimeout").Int()
+	for _, s := range member.FieldByName("sessions").FieldByName("byKey").Seq2() {
 		if !s.Elem().FieldByName("goodbye").Bool() {
 			end = min(end, s.Elem().FieldByName("lastHeard").Int()+timeout)
 		}
