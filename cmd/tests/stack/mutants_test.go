@@ -52,7 +52,7 @@ func mutants() []mutant {
 		{"a job tolerates less than the bound", "dmutex/internal/job/decision.go", "d.members.Tolerance()", "d.members.Warning()"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "env.answeredWithin(p, env.timing.grantValidity)", "!env.suspected(p)"},
 		{"retries outlast MaxWait", client + "lock.go", "return elapsed < a.opts.MaxWait", "return true"},
-		{"a removed token is only retired", api + "auth.go", "for _, c := range added {", `for _, c := range []caller{{Scope: access.Scope{Role: access.RoleAdmin}}} {`},
+		{"a removed token is only retired", api + "auth.go", "for _, c := range added {", `for _, c := range []caller{{scope: access.Scope{Role: access.RoleAdmin}}} {`},
 		{"the agent drops the caller's host", api + "lease.go", "request.Host,", `"",`},
 		{"a member counts itself before it stops", stop, "case p.Name == all.Self:\n\t\tcase problem", "case problem"},
 		{"a member trusts its own view before it stops", stop, "len(healthy)-len(unusable) <", "len(healthy) <"},
