@@ -167,11 +167,11 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 		for i := range v.NumField() {
 			switch name := v.Type().Name() + "." + v.Type().Field(i).Name; name {
 			// These fields are immutable.
-			case "shared.cfg", "peerTable.index", "shared.layouts", "shared.published", "shared.disk",
+			case "environment.cfg", "peerTable.index", "environment.layouts", "environment.published", "environment.disk",
 				"Machine.cfg", "Machine.state", "Machine.written", "Machine.placeholder", "Machine.pending",
 				"contact.Message", "proposer.value", "round.request", "envelope.Message", "transfer.sources":
 			// These fields are dropped or replaced as a whole.
-			case "outbox.out", "shared.inbox", "member.freeLocks", "member.freeRequests", "requestTable.free", "requestTable.scheduled", "caller.reported":
+			case "outbox.out", "environment.inbox", "member.freeLocks", "member.freeRequests", "requestTable.free", "requestTable.scheduled", "caller.reported":
 			default:
 				pointers(v.Field(i), name, all)
 			}
