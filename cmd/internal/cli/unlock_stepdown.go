@@ -123,7 +123,7 @@ func (d *stepDown) request(ctx context.Context, holder *status.Holder) error {
 		return nil
 	}
 	// The members know only the request, and the holder may have a later lease than its first one.
-	lock, _ := d.client.InspectLock(ctx, d.opts.name) // If the agent is unavailable, the next call reports that.
+	lock, _ := d.opts.inspect(ctx) // If the agent is unavailable, the next call reports that.
 	i := slices.IndexFunc(lock.Holders, func(now status.Holder) bool { return isSameLease(holder, &now) })
 	switch {
 	case i < 0:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // statusTimeout bounds the calls in this file. An agent waits 6 seconds at most for other nodes.
@@ -60,6 +61,23 @@ func (c *Client) InspectLock(ctx context.Context, name string) (status.Lock, err
 		return status.Lock{}, err
 	}
 	return lock, err
+}
+
+// RepeatWhileBusy calls inspect, and calls it up to three more times while busy members refuse the
+// inspection. Inspections share a rate limit with the status pages, which must not keep an operator
+// from ending a lease. If ctx ends between two calls, RepeatWhileBusy returns the last result.
+func RepeatWhileBusy(ctx context.Context, inspect func() (status.Lock, error)) (status.Lock, error) {
+	const maxRetries = 3
+	const firstPause = 500 * time.Millisecond
+	for retries := 0; ; retries++ {
+		lock, err := inspect()
+		if status.CodeOf(err) != status.CodeOverloaded || retries == maxRetries {
+			return lock, err
+		}
+		if !async.Sleep(ctx, firstPause<<retries) {
+			return lock, err
+		}
+	}
 }
 
 // History returns what has happened at the agent in the last hour.
