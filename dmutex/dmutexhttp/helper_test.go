@@ -1,7 +1,6 @@
 package dmutexhttp_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 )
 
 const (
@@ -32,7 +31,7 @@ type embeddedAPI struct {
 	cluster *dmutextest.Cluster
 	node    *dmutex.Node
 	handler *dmutexhttp.Handler
-	log     *logBuffer
+	log     *testutil.Log
 
 	listen func(port uint16) net.Listener
 	dial   func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -42,29 +41,12 @@ type embeddedAPI struct {
 	served chan error // The result of Serve. It is nil if the handler is mounted.
 }
 
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
 // withAPI runs f with a handler that is not served yet, in a cluster of three members and in virtual
 // time. The bubble fails if a goroutine remains after the cluster has closed.
 func withAPI(t *testing.T, opts dmutexhttp.Options, f func(t *testing.T, api *embeddedAPI)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		log := new(logBuffer)
+		log := new(testutil.Log)
 		cluster := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.Config{Credentials: dmutex.Insecure()}
 			cfg.LeaseTTL = ttl

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -14,7 +13,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -27,6 +25,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -54,24 +53,6 @@ const (
 	patience = 30 * time.Second // It limits waits for certain events, and measures nothing.
 )
 
-// buffer collects the output of a process. It is safe for concurrent use.
-type buffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *buffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *buffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
 // process is one running dmutex command, whose input and output the test controls. Start a cluster
 // with [startMembers] instead.
 type process struct {
@@ -79,7 +60,7 @@ type process struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stdout *bufio.Reader
-	stderr buffer
+	stderr testutil.Log
 	exit   chan int
 	// printed reports whether the test has read any output. If so, a command may be running.
 	printed atomic.Bool

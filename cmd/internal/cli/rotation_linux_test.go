@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 	"github.com/treequorum/dmutex/transport/lab/testca"
 )
@@ -58,8 +59,8 @@ func (r *rotation) launch(args ...string) *process {
 }
 
 // watch starts a caller, waits for its first line, and collects its further output.
-func (r *rotation) watch(command string) (*process, *buffer) {
-	p, out := r.launch(strings.Fields(command)...), new(buffer)
+func (r *rotation) watch(command string) (*process, *testutil.Log) {
+	p, out := r.launch(strings.Fields(command)...), new(testutil.Log)
 	p.line()
 	go func() { _, _ = io.Copy(out, p.stdout) }()
 	return p, out
@@ -91,7 +92,7 @@ func TestEveryCommandFollowsRotatedCredentials(t *testing.T) {
 				waiter := r.launch("lock", "a", "--label", "successor", "--", "sh", "-c", "echo next; cat")
 				members := r.launch("members", "--wait-for", "absent")
 				poll.Until(t, patience, "members waits", func() bool { return strings.Contains(members.stderr.String(), "waiting") })
-				running, outputs := []*process{holder, waiter, members}, map[string]*buffer{}
+				running, outputs := []*process{holder, waiter, members}, map[string]*testutil.Log{}
 				for _, command := range watchers() {
 					p, out := r.watch(command)
 					running, outputs[command] = append(running, p), out
@@ -133,7 +134,7 @@ func TestEveryWatcherOutlastsARestartOfItsAgent(t *testing.T) {
 		r.write(ofCallers)
 		r.start()
 		r.launch("lock", "a", "--", "true").want(exitOK) // The agent has a quorum, so no watcher begins with an error.
-		running, outputs := map[string]*process{}, map[string]*buffer{}
+		running, outputs := map[string]*process{}, map[string]*testutil.Log{}
 		for _, command := range watchers() {
 			running[command], outputs[command] = r.watch(command)
 		}
