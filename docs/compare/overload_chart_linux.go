@@ -24,6 +24,27 @@ type point struct {
 // loads returns the multiples of the capacity that are offered.
 func loads() []float64 { return []float64{0.5, 1, 2, 5, 10} }
 
+// medianCurve combines the rounds of one system. Each rate is the median of the rounds. Each number
+// of lost leaders is the highest, so that no loss is hidden.
+func medianCurve(rounds []curve) curve {
+	combined := curve{title: rounds[0].title, quota: rounds[0].quota}
+	var capacities []float64
+	for _, c := range rounds {
+		capacities = append(capacities, c.capacity)
+	}
+	combined.capacity = median(capacities)
+	for i, load := range loads() {
+		var goodputs []float64
+		var lost int
+		for _, c := range rounds {
+			goodputs = append(goodputs, c.points[i].goodput)
+			lost = max(lost, c.points[i].lost)
+		}
+		combined.points = append(combined.points, point{load: load, goodput: median(goodputs), lost: lost})
+	}
+	return combined
+}
+
 // peak returns the highest rate that the system has achieved.
 func (c curve) peak() float64 {
 	peak := c.capacity
@@ -42,6 +63,16 @@ func (c curve) describe(p point) string {
 	return text
 }
 
+// row returns the curve as one line of the table.
+func (c curve) row() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| %s | %d %% | %s |", c.title, c.quota, showRate(c.peak()))
+	for _, p := range c.points {
+		fmt.Fprintf(&b, " %s |", c.describe(p))
+	}
+	return b.String() + "\n"
+}
+
 func overloadTable(curves []curve) string {
 	var b strings.Builder
 	b.WriteString("| system | CPU of a server | peak |")
@@ -50,11 +81,7 @@ func overloadTable(curves []curve) string {
 	}
 	fmt.Fprintf(&b, "\n|---|%s\n", strings.Repeat("--:|", 2+len(loads())))
 	for _, c := range curves {
-		fmt.Fprintf(&b, "| %s | %d %% | %s |", c.title, c.quota, showRate(c.peak()))
-		for _, p := range c.points {
-			fmt.Fprintf(&b, " %s |", c.describe(p))
-		}
-		b.WriteString("\n")
+		b.WriteString(c.row())
 	}
 	return b.String()
 }

@@ -20,6 +20,8 @@ const (
 	overloadTTL = 5 * time.Second
 	// callTimeout is the deadline of each call.
 	callTimeout = time.Second
+	// capacityTime is how long the capacity is measured before each load.
+	capacityTime = 3 * time.Second
 	// stepTime is how long each load lasts. The calls of the first warmUp do not count, because the
 	// queues are still filling.
 	stepTime = 9 * time.Second
@@ -79,22 +81,15 @@ func compareOverload(ctx context.Context, o options, out, progress io.Writer) (e
 	if err != nil {
 		return err
 	}
-	var curves []curve
-	var broken error
-	for _, f := range systems {
-		fmt.Fprintln(progress, "overloading:", f.title)
-		c := curve{title: f.title, quota: f.quota}
-		s := setting{name: localhost, ttl: overloadTTL}
-		s.measure = func(ctx context.Context, set []*cluster, _ options, _ *table) error {
-			return c.measure(ctx, set[0], &undo)
-		}
-		if err := measure(ctx, program, s, []system{f.system}, o, nil); err != nil {
-			return fmt.Errorf("%s: %w", f.title, err)
-		}
-		curves = append(curves, c)
-		broken = errors.Join(broken, f.check(c))
+	curves, err := measureCurves(ctx, program, systems, o, progress, &undo)
+	if err != nil {
+		return err
 	}
-	results := overloadTable(curves) + "\n" + shortFooter()
+	var broken error
+	for i, f := range systems {
+		broken = errors.Join(broken, f.check(curves[i]))
+	}
+	results := overloadTable(curves) + fmt.Sprintf("\nRounds: %d. ", o.rounds) + shortFooter()
 	if _, err := io.WriteString(out, results); err != nil || broken != nil || !o.update {
 		return cmp.Or(err, broken)
 	}
@@ -102,6 +97,32 @@ func compareOverload(ctx context.Context, o options, out, progress io.Writer) (e
 		replaceResults("README.md", beginOverload, results),
 		os.WriteFile("overload.svg", []byte(overloadChart(curves)), 0o644),
 	)
+}
+
+// measureCurves returns the median curve of each system. Each round starts new servers. One round
+// is not enough, because the CPU time of the same work varies by a fifth on a virtual machine.
+func measureCurves(
+	ctx context.Context, program string, systems []flooded, o options, progress io.Writer, undo *cleanup,
+) (medians []curve, _ error) {
+	rounds := make([][]curve, len(systems))
+	for range o.rounds {
+		for i, f := range systems {
+			c := curve{title: f.title, quota: f.quota}
+			s := setting{name: localhost, ttl: overloadTTL}
+			s.measure = func(ctx context.Context, set []*cluster, _ options, _ *table) error {
+				return c.measure(ctx, set[0], undo)
+			}
+			if err := measure(ctx, program, s, []system{f.system}, o, nil); err != nil {
+				return nil, fmt.Errorf("%s: %w", f.title, err)
+			}
+			fmt.Fprint(progress, "measured: ", c.row())
+			rounds[i] = append(rounds[i], c)
+		}
+	}
+	for _, curves := range rounds {
+		medians = append(medians, medianCurve(curves))
+	}
+	return medians, nil
 }
 
 // check returns an error if the system has broken a promise.
@@ -118,31 +139,41 @@ func (f flooded) check(c curve) (err error) {
 	return err
 }
 
-// measure finds the capacity of a cluster, and then offers multiples of it.
+// measure offers multiples of a cluster's capacity. It finds the capacity again for each load,
+// because the speed of the machine drifts.
 func (c *curve) measure(ctx context.Context, servers *cluster, undo *cleanup) error {
 	groups, err := confineServers(servers.pids, undo)
-	if err := cmp.Or(err, setQuota(groups, c.quota)); err != nil {
+	if err != nil {
 		return err
 	}
-	var turn atomic.Uint64
-	pairs, seconds, err := repeat(ctx, 2*goroutines, 4*time.Second, func(ctx context.Context, _ int) error {
-		lockInTime(ctx, servers.clients[turn.Add(1)%localServers], time.Now())
-		return nil
-	})
-	c.capacity = pairs / seconds
+	var capacities []float64
 	for _, load := range loads() {
 		// Each load begins with healthy servers and new clients, whatever the previous one has
 		// left.
-		err = cmp.Or(err, setQuota(groups, 100))
-		clients, stop, failed := startLeaders(ctx, servers)
-		if err := cmp.Or(err, failed, setQuota(groups, c.quota)); err != nil {
+		clients, stop, err := startLeaders(ctx, servers)
+		if err := cmp.Or(err, setQuota(groups, c.quota)); err != nil {
 			return err
 		}
-		goodput := offer(ctx, clients, load*c.capacity)
-		err = setQuota(groups, 100)
+		capacity, err := findCapacity(ctx, clients)
+		goodput := offer(ctx, clients, load*capacity)
+		if err := cmp.Or(err, setQuota(groups, 100)); err != nil {
+			return err
+		}
 		c.points = append(c.points, point{load: load, goodput: goodput, lost: stop()})
+		capacities = append(capacities, capacity)
 	}
-	return err
+	c.capacity = median(capacities)
+	return nil
+}
+
+// findCapacity returns the calls per second of callers that each wait for their previous call.
+func findCapacity(ctx context.Context, clients []client) (float64, error) {
+	var turn atomic.Uint64
+	calls, seconds, err := repeat(ctx, 2*goroutines, capacityTime, func(ctx context.Context, _ int) error {
+		lockInTime(ctx, clients[turn.Add(1)%localServers], time.Now())
+		return nil
+	})
+	return calls / seconds, err
 }
 
 // confineServers moves each server into a cgroup of its own.
