@@ -12,9 +12,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -293,6 +295,24 @@ func TestRetriesOfAResultEndOneTTLAfterTheJobMustStop(t *testing.T) {
 		p.status()
 		p.wantMessage("may not have been recorded")
 	}
+}
+
+// The holder is new at the first refusal. The caller must not rely on that once the read has ended.
+func TestSlowReadOfTheRecordDoesNotHideALastingHolder(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	launch(t, api, "lock", "a", "--once", "@yearly", "--", "true").want(0)
+	toAgent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	var delay sync.Once
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/jobs" {
+			delay.Do(func() { time.Sleep(3 * time.Second) })
+		}
+		toAgent.ServeHTTP(w, r)
+	}))
+	defer slow.Close()
+	launch(t, api, "lock", "a", "--", "sh", "-c", "echo in; cat").wantLine("in")
+	launch(t, slow.Listener.Addr().String(), "lock", "a", "--once", "@yearly", "--try", "--", "true").want(exitBusy)
 }
 
 func TestTryIsSilentOnlyForTheRunOfItsPeriod(t *testing.T) {

@@ -175,6 +175,17 @@ def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
     expect_busy()
 
 
+def test_a_slow_read_of_the_record_does_not_hide_a_lasting_holder(name, monkeypatch):
+    def slow_read(*_):
+        time.sleep(dmutex._client.BEGIN_TIME)
+        return "succeeded"
+
+    monkeypatch.setattr(dmutex._client, "BEGIN_TIME", 0.5)
+    monkeypatch.setattr(dmutex.Client, "_state_in_period", slow_read)
+    with dmutex.lock(name), pytest.raises(dmutex.LockTimeoutError):
+        dmutex.once(name, "@yearly", pytest.fail, timeout=0)
+
+
 def test_a_run_with_the_period_ever_is_busy(name):
     def job(_):
         with pytest.raises(dmutex.LockTimeoutError):

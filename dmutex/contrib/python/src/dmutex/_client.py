@@ -135,11 +135,12 @@ class Client:
             lock = self.lock(name, timeout=wait, ttl=ttl)
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
             lock._timeout_note = note
+            is_last_try = now() >= give_up_at + BEGIN_TIME  # It matters only with a timeout of 0.
             outcome = _attempt(lock, request, job, give_up_at)
             if isinstance(outcome, LockTimeoutError):
                 if timeout != 0:
                     raise outcome
-                if self._skips_busy_job(name, request, outcome, give_up_at + BEGIN_TIME):
+                if self._skips_busy_job(name, request, outcome, is_last_try):
                     return False
                 continue
             if outcome is None:
@@ -164,14 +165,17 @@ class Client:
         return dict(jobs[0]) if jobs else {}
 
     def _skips_busy_job(
-        self, name: str, request: dict[str, Any], busy: LockTimeoutError, retry_until: float,
+        self, name: str, request: dict[str, Any], busy: LockTimeoutError, is_last_try: bool,
     ) -> bool:
-        """Return True if this period's run holds the lock, or False to try again, or raise busy."""
+        """Return True if this period's run holds the lock, or False to try again, or raise busy.
+
+        The last try begins after BEGIN_TIME, when no holder from before the call is still new.
+        """
         state = self._state_in_period(name, request)
         is_new = busy._held_for < BEGIN_TIME  # The holder may not have recorded its run yet.
         if state == "running":
             return True
-        if (is_new or state == "succeeded") and now() < retry_until:
+        if (is_new or state == "succeeded") and not is_last_try:
             sleep(BEGIN_POLL)
             return False
         if is_new and state == "succeeded":  # One caller after another skips the job.
