@@ -50,13 +50,33 @@ func floodedSystems() []flooded {
 		all := allSystems()
 		return all[slices.IndexFunc(all, func(s system) bool { return s.title == title })]
 	}
+	recovered := named(titleEtcd)
+	recovered.dial = dialRecoveredEtcd
 	return []flooded{
 		{named(titleDmutex), 2, 10, 10},
 		{system{title: titleConnect, prepare: prepareAgentAPIs, dial: dialConnect}, 10, 10, 10},
 		{system{title: titlePlainHTTP, prepare: prepareAgentAPIs, dial: dialPlainHTTP}, 10, 0, 5},
 		{system: named(titleRedsync), quota: 2},
-		{system: named(titleEtcd), quota: 10},
+		{system: recovered, quota: 10},
 	}
+}
+
+// dialRecoveredEtcd is like dialEtcd, but first waits until each member has applied the backlog of
+// the previous load. Until then, the member refuses writes, and a linearizable read blocks.
+func dialRecoveredEtcd(ctx context.Context, v view) (client, error) {
+	limited, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for _, addr := range v.addrs {
+		conn, err := connectEtcd(view{local: addr})
+		if err != nil {
+			return nil, err
+		}
+		_, err = conn.Get(limited, newName())
+		if err := cmp.Or(err, conn.Close()); err != nil {
+			return nil, fmt.Errorf("wait for the member at %s: %w", addr, err)
+		}
+	}
+	return dialEtcd(ctx, v)
 }
 
 // compareOverload measures the goodput of each system beyond its capacity.
