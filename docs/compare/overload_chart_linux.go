@@ -24,8 +24,8 @@ type point struct {
 // loads returns the multiples of the capacity that are offered.
 func loads() []float64 { return []float64{0.5, 1, 2, 5, 10} }
 
-// medianCurve combines the rounds of one system. Each rate is the median of the rounds. Each number
-// of lost leaders is the highest, so that no loss is hidden.
+// medianCurve combines the rounds of one system. It takes the median of each rate, and the maximum
+// of the lost leaders, so that a loss in any round fails the check.
 func medianCurve(rounds []curve) curve {
 	combined := curve{title: rounds[0].title, quota: rounds[0].quota}
 	var capacities []float64

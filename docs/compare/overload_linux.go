@@ -186,7 +186,7 @@ func (c *curve) measure(ctx context.Context, servers *cluster, undo *cleanup) er
 	return nil
 }
 
-// findCapacity returns the calls per second of callers that each wait for their previous call.
+// findCapacity returns the throughput of a closed-loop workload, in calls per second.
 func findCapacity(ctx context.Context, clients []client) (float64, error) {
 	var turn atomic.Uint64
 	calls, seconds, err := repeat(ctx, 2*goroutines, capacityTime, func(ctx context.Context, _ int) error {

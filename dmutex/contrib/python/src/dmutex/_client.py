@@ -169,7 +169,8 @@ class Client:
     ) -> bool:
         """Return True if this period's run holds the lock, or False to try again, or raise busy.
 
-        The last try begins after BEGIN_TIME, when no holder from before the call is still new.
+        is_last_try is true if the refused request began at least BEGIN_TIME after the first one.
+        By then, a holder that preceded this call has had time to record its run.
         """
         state = self._state_in_period(name, request)
         is_new = busy._held_for < BEGIN_TIME  # The holder may not have recorded its run yet.
