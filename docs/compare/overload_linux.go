@@ -175,8 +175,11 @@ func (c *curve) measure(ctx context.Context, servers *cluster, undo *cleanup) er
 			return err
 		}
 		capacity, err := findCapacity(ctx, clients)
+		if err != nil {
+			return err
+		}
 		goodput := offer(ctx, clients, load*capacity)
-		if err := cmp.Or(err, setQuota(groups, 100)); err != nil {
+		if err := setQuota(groups, 100); err != nil {
 			return err
 		}
 		c.points = append(c.points, point{load: load, goodput: goodput, lost: stop()})
