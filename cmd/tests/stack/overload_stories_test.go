@@ -260,8 +260,13 @@ func TestLossDuringAnOverloadNamesIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer o.startBurst(100, o.plainLocks(o.embedded.Locker))()
 		o.narrow(1500, time.Millisecond)
+		// Simultaneous calls can share one write, which this link takes seconds to deliver. The
+		// members would then be silent for the whole TTL, exactly as in a partition.
+		for range 100 {
+			defer o.startBurst(1, o.plainLocks(o.embedded.Locker))()
+			time.Sleep(time.Millisecond)
+		}
 		time.Sleep(3 * time.Second)
 		o.narrow(0, time.Millisecond)
 		if lost, _ := errors.AsType[*dmutex.Error](lease.Unlock()); lost == nil || lost.Reason != status.ReasonOverloaded {
