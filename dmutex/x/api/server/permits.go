@@ -8,7 +8,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
 )
 
-// smoothing is the number of recent turns from which a group estimates its rate.
+// smoothing is the number of recent turns from which a group estimates its rate. The average
+// begins at zero, because turns come in batches: the first one takes a whole round trip, and says
+// little about the next ones.
 const smoothing = 64
 
 // permits lets a fixed number of calls proceed in each group. The other calls wait in the order of
@@ -26,8 +28,7 @@ type permitGroup struct {
 	queue    admission.Queue
 	used     int
 	movedAt  time.Duration // When the queue last advanced, or was last empty.
-	interval time.Duration // The average time between two turns.
-	samples  int           // The number of turns in that average, up to smoothing.
+	interval time.Duration // The moving average of the time between two turns.
 }
 
 func newPermits(limit int, clock func() time.Duration) *permits {
@@ -88,8 +89,7 @@ func (p *permits) free(group string, call *admission.Call) {
 			break
 		}
 		g.used++
-		g.samples = min(g.samples+1, smoothing)
-		g.interval += (now - g.movedAt - g.interval) / time.Duration(g.samples)
+		g.interval += (now - g.movedAt - g.interval) / smoothing
 		g.movedAt = now
 		p.waiting.Add(-1)
 		next.Admit()
