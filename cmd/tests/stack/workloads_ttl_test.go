@@ -121,6 +121,9 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 			return time.Duration(deadline.Load()) - a.machine.Now()
 		},
 	})
+	ctx, finish := context.WithCancel(ctx)
+	defer finish()
+	go finishAfterStepDown(ctx, lease, finish)
 	for ctx.Err() == nil && held.Err() == nil {
 		// A pause freezes the clock of the process, and with it the remaining time.
 		deadline.Store(int64(process.Now() + lease.Remaining()))
@@ -131,6 +134,16 @@ func holdInLibrary(ctx context.Context, c *caller, a *agent, name string, opts c
 	}
 	h.releasing.Store(true)
 	_ = lease.Unlock() // A loss was checked above.
+}
+
+// finishAfterStepDown calls finish soon after the holder has been asked to step down. A real agent
+// has no holders in its own process, so its limit for closing the node allows no time for them.
+func finishAfterStepDown(ctx context.Context, lease *dmutex.Lease, finish func()) {
+	select {
+	case <-lease.StepDownRequested():
+		time.AfterFunc(ttl/6, finish)
+	case <-ctx.Done():
+	}
 }
 
 // startSignalHandling starts the goroutines of package signal outside any bubble, because "dmutex
