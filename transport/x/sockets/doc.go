@@ -1,4 +1,5 @@
-// Package sockets opens TCP sockets, and limits how many of them a process accepts.
+// Package sockets opens TCP sockets, limits how many of them a process accepts, and detects those
+// whose peers have left.
 //
 // # Segment size
 //

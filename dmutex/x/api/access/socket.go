@@ -1,6 +1,10 @@
 package access
 
-import "net"
+import (
+	"errors"
+	"net"
+	"syscall"
+)
 
 // UnknownUID stands for a user whom the kernel does not report.
 const UnknownUID = -1
@@ -16,6 +20,14 @@ type Conn struct {
 
 // CloseWrite is like [net.UnixConn.CloseWrite].
 func (c *Conn) CloseWrite() error { return c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
+
+// SyscallConn is like [net.UnixConn.SyscallConn].
+func (c *Conn) SyscallConn() (syscall.RawConn, error) {
+	if socket, ok := c.Conn.(syscall.Conn); ok {
+		return socket.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
+}
 
 // DeniedError means that this process may not connect to a socket. A retry cannot succeed.
 type DeniedError struct {

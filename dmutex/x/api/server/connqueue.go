@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // A flood of new connections can exceed what the agent is able to parse, let alone to serve. Most
@@ -26,6 +27,19 @@ const (
 	connPause   = 20 * time.Millisecond
 	longBacklog = 2 * time.Second
 )
+
+// isAbandoned reports whether the peer of a new connection has left after sending nothing, an
+// acquire call, or the start of a TLS handshake, which no request can precede.
+//
+// During a flood, most connections in the kernel's backlog are abandoned. Closing them without a
+// goroutine shortens the wait of holders that need a new connection.
+func (c *conn) isAbandoned() bool {
+	input, left := sockets.PeekAbandoned(c.socket.Conn)
+	if !left {
+		return false
+	}
+	return len(input) == 0 || c.usesTLS() || isAcquire(input)
+}
 
 // awaitConnQueue receives the first input of a connection, and blocks until that input may be
 // processed. It fails if the peer leaves first.
@@ -66,5 +80,6 @@ func (c *conn) awaitConnQueue(first []byte) error {
 func isAcquire(input []byte) bool {
 	line, _, _ := bytes.Cut(input, []byte("\r\n"))
 	target, isHTTP := bytes.CutSuffix(line, []byte("HTTP/1.1"))
-	return isHTTP && bytes.HasSuffix(bytes.TrimSpace(target), []byte("/acquire"))
+	isPost := bytes.HasPrefix(target, []byte("POST "))
+	return isHTTP && isPost && bytes.HasSuffix(bytes.TrimSpace(target), []byte("/acquire"))
 }

@@ -149,14 +149,13 @@ type limitedListener struct {
 // Accept returns the next connection as soon as there is room for it.
 func (ll *limitedListener) Accept() (net.Conn, error) {
 	l := ll.limiter
-	socket, err := ll.Listener.Accept()
+	c, err := ll.acceptLive()
 	if err != nil {
 		if advice.For(err) != "" {
 			l.problems.Report(problem.AcceptFailed, advice.Add(err).Error())
 		}
 		return nil, err
 	}
-	c := l.newConn(socket)
 	for !l.admit(c) {
 		if evicted := l.makeRoom(c); evicted != nil {
 			_ = evicted.socket.Close()
@@ -166,11 +165,25 @@ func (ll *limitedListener) Accept() (net.Conn, error) {
 		case <-l.freed:
 		case <-time.After(idleGrace / 10):
 		case <-ll.closed:
-			_ = socket.Close()
+			_ = c.socket.Close()
 			return nil, net.ErrClosed
 		}
 	}
 	return c, nil
+}
+
+// acceptLive returns the next connection that has not been abandoned, and closes those before it.
+func (ll *limitedListener) acceptLive() (*conn, error) {
+	for {
+		socket, err := ll.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if c := ll.limiter.newConn(socket); !c.isAbandoned() {
+			return c, nil
+		}
+		_ = socket.Close()
+	}
 }
 
 // Close closes the listener and ends a blocked Accept.
