@@ -140,6 +140,8 @@ linters:
     lll:
       line-length: 120
       tab-width: 4
+    modernize:
+      disable: [embedlit] # The name of an embedded struct often explains a group of fields.
     revive:
       rules:
         - {name: exported}

@@ -1,10 +1,10 @@
 # Targets for contributors. The scripts .ci/run and .ci/long use some of them.
 
-GOLANGCI_VERSION := v2.15.0
+GOLANGCI_VERSION := v2.16.0
 GOLANGCI := bin/golangci-lint
 ACTIONLINT_VERSION := v1.7.12
-GOVULNCHECK_VERSION := v1.10.0
-NFPM_VERSION := v2.48.0
+GOVULNCHECK_VERSION := v1.11.0
+NFPM_VERSION := v2.49.1
 NFPM := bin/nfpm
 CRANE_VERSION := v0.22.1
 CRANE := bin/crane
@@ -106,7 +106,7 @@ SITE := docs/.vitepress
 $(SITE)/node_modules: $(SITE)/package-lock.json
 	npm ci --prefix $(SITE) --ignore-scripts --no-audit --no-fund --loglevel=error
 
-site: $(SITE)/node_modules ## the documentation as a site with search; needs Node.js 20 or later
+site: $(SITE)/node_modules ## the documentation as a site with search; needs Node.js 26 or later
 	npm run --prefix $(SITE) build
 
 $(NFPM): Makefile

@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
           cache: false # A release uses nothing that another run has built.
       - run: sudo apt-get update && sudo apt-get install -y python3-build python3-setuptools python3-wheel
@@ -51,7 +51,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
           cache: false
       - uses: actions/download-artifact@v8
