@@ -3,7 +3,6 @@ package period
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -26,7 +25,6 @@ type cronTicks struct{ spec *cron.SpecSchedule }
 // cronField describes one field of a cron expression.
 type cronField struct {
 	option cron.ParseOption
-	first  string // The lowest value.
 	name   string
 }
 
@@ -35,19 +33,17 @@ func parseCron(expression string) (Period, error) {
 	texts := strings.Fields(strings.ReplaceAll(expression, "?", "*"))
 	followsClock := texts[0][0] == '*' || texts[1][0] == '*'
 	debianOr := texts[2][0] != '*' && texts[4][0] != '*'
-	var options cron.ParseOption
+	options := cron.LenientSteps // Cron accepts a step that exceeds its range, such as */60.
 	for i, field := range [cronFields]cronField{
-		{cron.Minute, "0", "a minute (0-59)"},
-		{cron.Hour, "0", "an hour (0-23)"},
-		{cron.Dom, "1", "a day of the month (1-31)"},
-		{cron.Month, "1", "a month (1-12)"},
-		{cron.Dow, "0", "a day of the week (0-7)"},
+		{cron.Minute, "a minute (0-59)"},
+		{cron.Hour, "an hour (0-23)"},
+		{cron.Dom, "a day of the month (1-31)"},
+		{cron.Month, "a month (1-12)"},
+		{cron.Dow, "a day of the week (0-7)"},
 	} {
-		text := field.withoutLongSteps(texts[i])
-		if !field.accepts(text) { // The messages of the parser refer to options that a user cannot set.
+		if !field.accepts(texts[i]) { // The messages of the parser refer to options that a user cannot set.
 			return Period{}, fmt.Errorf("%q does not select %s", texts[i], field.name)
 		}
-		texts[i] = text
 		options |= field.option
 	}
 	schedule, err := cron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse(strings.Join(texts, " "))
@@ -83,22 +79,8 @@ func newCronTicks(spec cron.SpecSchedule, either bool) cronTicks {
 func (c cronTicks) first() time.Time { return c.next(time.Date(1999, 12, 31, 23, 59, 0, 0, time.UTC)) }
 
 func (f cronField) accepts(text string) bool {
-	_, err := cron.MustNewParser(f.option).Parse(text)
+	_, err := cron.MustNewParser(f.option | cron.LenientSteps).Parse(text)
 	return err == nil
-}
-
-// withoutLongSteps replaces each range whose step exceeds it, such as */60, with its first value.
-// Cron accepts such a range, but the parser does not.
-func (f cronField) withoutLongSteps(text string) string {
-	items := strings.Split(text, ",")
-	for i, item := range items {
-		values, step, _ := strings.Cut(item, "/")
-		if n, _ := strconv.Atoi(step); n > 0 && f.accepts(values) && !f.accepts(item) {
-			first, _, _ := strings.Cut(values, "-")
-			items[i] = strings.Replace(first, "*", f.first, 1)
-		}
-	}
-	return strings.Join(items, ",")
 }
 
 func (c cronTicks) latest(reading time.Time) time.Time {
