@@ -332,8 +332,7 @@ func TestNoLosingEventAfterTheLoss(t *testing.T) {
 		defer cl.close()
 		lostAt(t, mustLock(t, cl.node(1).Mutex("x", WithLongHold(), WithMaxHold(time.Second))), status.ReasonOverdue)
 		cl.net.SetOffline("n01", true)
-		time.Sleep(2 * testTTL)
-		synctest.Wait()
+		synctest.Sleep(2 * testTTL)
 		if len(seen.events) > 0 {
 			t.Errorf("got %+v after the loss, want no event", seen.events)
 		}

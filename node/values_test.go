@@ -569,7 +569,7 @@ func TestV10_FailedDisksStopValuesButNotLocks(t *testing.T) {
 func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 	c := valueCluster(t, 3)
 	for i := range 300 {
-		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1}
+		r := &value.Record{Lock: fmt.Sprint(i), Ballot: 1}
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")
@@ -584,7 +584,7 @@ func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 func TestV10_TableThatFillsUpAfterTheReadAcceptsTheWrite(t *testing.T) {
 	c := valueCluster(t, 3)
 	for i := range 299 {
-		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1}
+		r := &value.Record{Lock: fmt.Sprint(i), Ballot: 1}
 		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
 	}
 	c.restart("a", "b")
@@ -675,7 +675,7 @@ func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
 				wrong.Ranges = []value.Range{{After: m.Value.Key}}
 			}
 			if random.IntN(2) == 0 {
-				wrong.Records = []*value.Record{{Key: value.Key{Space: value.Space(random.IntN(3)), Lock: lockM}, Ballot: number()}}
+				wrong.Records = []*value.Record{{Space: value.Space(random.IntN(3)), Lock: lockM, Ballot: number()}}
 			}
 			if m.From == "b" {
 				m.Value = &wrong

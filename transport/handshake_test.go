@@ -245,8 +245,7 @@ func TestExpiredCertificateClosesConnection(t *testing.T) {
 				if b.Stats().Revoked != 0 {
 					t.Fatal("the connection was closed while its certificate was valid")
 				}
-				time.Sleep(65 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(65 * time.Second)
 				if s := b.Stats(); s.Revoked != 1 || s.Inbound != 0 {
 					t.Errorf("65 s after the expiry, %d connections are closed and %d open, want 1 and 0", s.Revoked, s.Inbound)
 				}

@@ -151,13 +151,11 @@ func TestPeerThatNeverReadsIsDisconnected(t *testing.T) {
 		f.connectClient(t, "x", "b")
 		synctest.Wait()
 		b.Send(grant("b", "x", 1))
-		time.Sleep(f.lim.Write - time.Nanosecond)
-		synctest.Wait()
+		synctest.Sleep(f.lim.Write - time.Nanosecond)
 		if s := b.Stats(); s.Inbound != 1 {
 			t.Fatalf("counted %+v before the timeout, want 1 inbound connection", s)
 		}
-		time.Sleep(time.Nanosecond)
-		synctest.Wait()
+		synctest.Sleep(time.Nanosecond)
 		if s := b.Stats(); s.Inbound != 0 || s.DroppedBroken != 1 {
 			t.Errorf("counted %+v after the timeout, want no connection and 1 dropped message", s)
 		}

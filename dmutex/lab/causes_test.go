@@ -63,7 +63,8 @@ func TestLateForcedUnlockNeverEndsTheNextLease(t *testing.T) {
 			time.Sleep(time.Second)
 			_ = first.Unlock()
 			second := <-next
-			unnumbered := first.ID()[:strings.LastIndexByte(first.ID(), '.')] + ".0"
+			requestID, _, _ := strings.CutLast(first.ID(), ".")
+			unnumbered := requestID + ".0"
 			err := c.Node("n02").Mutex("x").ForceUnlock(t.Context(), dmutex.UnlockRequest{LeaseID: unnumbered, By: "operator"})
 			if !errors.Is(err, dmutex.ErrNotHeld) || second.Unlock() != nil {
 				t.Errorf("%s: got %v, want ErrNotHeld and an unharmed lease", name, err)

@@ -87,8 +87,7 @@ func TestCloseRefusesALeaseThatItHandsOff(t *testing.T) {
 			go lock(dmutex.WithLongHold())
 			time.Sleep(time.Millisecond)
 			go lock()
-			time.Sleep(time.Duration(ms) * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Duration(ms) * time.Millisecond)
 			close(closing)
 			if err := n.Close(context.Background()); err != nil {
 				t.Error(err)

@@ -119,7 +119,7 @@ func cpuTime(pids []int) (sum time.Duration, _ error) {
 		if err != nil {
 			return 0, err
 		}
-		afterName := string(stat[strings.LastIndex(string(stat), ")")+1:])
+		_, afterName, _ := strings.CutLast(string(stat), ")")
 		for _, field := range strings.Fields(afterName)[11:13] {
 			ticks, err := strconv.Atoi(field)
 			if err != nil {

@@ -15,7 +15,7 @@ func TestV11_SealedRecordIsKeptForTwoTTLs(t *testing.T) {
 	const ttl = 1000
 	for age, want := range map[int64]int{0: 1, 2*ttl - 1: 1, 2 * ttl: 0} {
 		m := &Machine{host: frozenClockHost{}, cfg: Config{TTL: ttl}}
-		m.table.put(&Record{Key: Key{Lock: "x"}})
+		m.table.put(&Record{Lock: "x"})
 		m.table.entries[0].sealed = true
 		m.table.entries[0].sealedAt = -age
 		m.forget()
@@ -30,7 +30,7 @@ func TestForgettingFreesMemory(t *testing.T) {
 	for _, perSweep := range []int{1, 100, burst} {
 		m := &Machine{host: frozenClockHost{}}
 		for i := range burst {
-			m.table.put(&Record{Key: Key{Lock: fmt.Sprint(i)}})
+			m.table.put(&Record{Lock: fmt.Sprint(i)})
 		}
 		for want := burst - perSweep; want >= 0; want -= perSweep {
 			for i := range perSweep {

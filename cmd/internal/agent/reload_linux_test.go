@@ -105,8 +105,7 @@ func (r *reloadTest) hangUp() {
 // wantReloads lets time pass, and then checks how often the certificates were reloaded in total.
 func (r *reloadTest) wantReloads(after time.Duration, want int, when string) {
 	r.t.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	var got int
 	if r.locked(func() { got = r.reloads }); got != want {
 		r.t.Errorf("%s: got %d reloads, want %d", when, got, want)

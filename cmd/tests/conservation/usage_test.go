@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing/synctest"
-	"time"
 )
 
 const (
@@ -83,8 +82,7 @@ func (u usage) grownArrays(before usage, count int) (functions []string) {
 // everything that is kept up to a number.
 func (p *participants) measure() {
 	p.runWave(filler(), fillers)
-	time.Sleep(settleTime)
-	synctest.Wait()
+	synctest.Sleep(settleTime)
 	files, _ := os.ReadDir("/proc/self/fd")
 	u := usage{small: make(map[int]int), goroutines: runtime.NumGoroutine(), descriptors: len(files)}
 	for _, h := range p.hosts {

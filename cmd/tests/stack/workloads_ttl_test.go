@@ -85,7 +85,7 @@ func holdWithClient(ctx context.Context, _ *caller, a *agent, name string, opts 
 }
 
 func holdWithHTTP(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
-	l := &plainLease{plainClient: plainClient{process: a.machine.Start(), addr: a.addr()}}
+	l := &plainLease{process: a.machine.Start(), addr: a.addr()}
 	defer l.process.Kill()
 	request := wire.AcquireRequest{WaitMS: ttl.Milliseconds(), TTLMS: opts.TTL.Milliseconds(), Label: opts.Label, Shared: opts.Shared, Limit: opts.Limit}
 	var lease wire.LeaseResponse

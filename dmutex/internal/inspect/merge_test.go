@@ -36,7 +36,7 @@ type says struct {
 func answersOf(all ...says) *Reports {
 	g := &Reports{Self: "a", Members: []string{"a", "b", "c"}, byNode: make(map[string]*Report)}
 	for _, s := range all {
-		v := &Report{Pages: 1, Complete: true, Report: node.Report{Node: s.who, Incarnation: incOf(max(1, s.inc)), Member: len(s.who) == 1, More: s.more}}
+		v := &Report{Pages: 1, Complete: true, Node: s.who, Incarnation: incOf(max(1, s.inc)), Member: len(s.who) == 1, More: s.more}
 		if s.l.Granted > 0 || s.l.State != 0 {
 			s.l.Name = "L"
 			v.List = append(v.List, s.l)
@@ -150,8 +150,8 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // The mark belongs to another request.
 	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want := status.Holder{
-		Caller: status.Caller{Host: "b", Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
-		Holds:  true, Token: 41, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.0",
+		Host: "b", Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2",
+		Holds: true, Token: 41, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.0",
 	}
 	if fmt.Sprint(h) != fmt.Sprint(want) {
 		t.Errorf("by members: want %+v, got %+v", want, h)
@@ -164,8 +164,8 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	own.Token = 42
 	h = answersOf(says{who: "a", l: granted}, says{who: "b", l: own}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want = status.Holder{
-		Caller: status.Caller{Host: "b", Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2"},
-		Holds:  true, Token: 42, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.5", Confirmed: true, Remaining: status.Duration(time.Second), Rule: "tree",
+		Host: "b", Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2",
+		Holds: true, Token: 42, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.5", Confirmed: true, Remaining: status.Duration(time.Second), Rule: "tree",
 	}
 	if fmt.Sprint(h) != fmt.Sprint(want) {
 		t.Errorf("by itself: want %+v, got %+v", want, h)

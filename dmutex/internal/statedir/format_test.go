@@ -41,8 +41,8 @@ func TestFormatIsStable(t *testing.T) {
 func Batch(texts ...string) (records []*value.Record) {
 	for _, text := range texts {
 		records = append(records, &value.Record{
-			Key:   value.Key{Space: value.SpaceJob, Lock: "lock" + text[:min(len(text), 8)]},
-			Value: value.Value{Data: text, Expires: 3}, Ballot: 1, Sequence: 2,
+			Space: value.SpaceJob, Lock: "lock" + text[:min(len(text), 8)],
+			Data: text, Expires: 3, Ballot: 1, Sequence: 2,
 		})
 	}
 	return records

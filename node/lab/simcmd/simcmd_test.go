@@ -76,7 +76,7 @@ func TestReplayDraws(t *testing.T) {
 func TestReplayDrawsAFailure(t *testing.T) {
 	run := sim.Run(small(), 0)
 	run.Violation = &sim.Violation{Kind: "exclusion", At: 6 * node.Second, Text: "two of them"}
-	r := replay{trace: true, asDrawn: true, everything: true, style: style{width: 120}}
+	r := replay{trace: true, asDrawn: true, everything: true, width: 120}
 	var out bytes.Buffer
 	if err := r.showFailure(&out, run); err == nil {
 		t.Error("no error, want the failure")

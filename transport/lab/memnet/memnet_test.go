@@ -69,8 +69,7 @@ func TestNetworkFollowsSchedule(t *testing.T) {
 			delays = d
 			a.Send(request("a", "b", i))
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if want := []string{"3@10ns", "1@20ns", "1@20ns", "3@20ns", "0@30ns"}; !slices.Equal(hb.got, want) {
 			t.Errorf("got %v, want %v", hb.got, want)
 		}
@@ -96,8 +95,7 @@ func TestNetworkReportsMissingNode(t *testing.T) {
 		for _, cut = range []string{"a", "b"} {
 			a.Send(request("a", "b", 3))
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if want := []string{"b@20ms"}; !slices.Equal(ha.refused, want) {
 			t.Errorf("got %v, want %v", ha.refused, want)
 		}
@@ -122,8 +120,7 @@ func TestNetworkNamesAreExclusive(t *testing.T) {
 		closeNow(t, b)
 		_, second := join(t, n, "b")
 		a.Send(request("a", "b", 3))
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		if !slices.Equal(hb.got, []string{"0@1s"}) || !slices.Equal(second.got, []string{"3@1s"}) {
 			t.Errorf("the first b got %v, the second %v, want number 0 and number 3", hb.got, second.got)
 		}

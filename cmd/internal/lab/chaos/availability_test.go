@@ -87,10 +87,10 @@ func TestQuorateSeconds(t *testing.T) {
 // Each of the two delays is harmless, but together they exceed the limit of 50 ms.
 func TestDelaysAddUp(t *testing.T) {
 	ripple := func() *injection {
-		return &injection{Fault: Fault{Kind: Ripple, Nodes: []string{"n01"}, Link: lab.Link{Delay: second / 50, Jitter: second / 100}}}
+		return &injection{Kind: Ripple, Nodes: []string{"n01"}, Link: lab.Link{Delay: second / 50, Jitter: second / 100}}
 	}
 	target := newFakeCluster(3, "")
-	i := newInjector(&run{target: target, plan: &Plan{Nodes: names(3)}, Options: Options{TTL: second}}, lab.Link{})
+	i := newInjector(&run{target: target, plan: &Plan{Nodes: names(3)}, TTL: second}, lab.Link{})
 	first, other := ripple(), ripple()
 	for _, step := range []struct {
 		what    string

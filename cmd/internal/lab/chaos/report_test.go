@@ -18,16 +18,16 @@ func sampleReport() *Report {
 	r := &Report{
 		Version: 1, OK: true, Failures: []string{}, Seed: 42, Nodes: 3, TTL: time.Second, For: 10 * time.Second, Workers: 3, Locks: 2,
 		Faults: map[Kind]int{Kill: 1, Cut: 1, Break: 1}, Total: 3,
-		Counts:       Counts{Acquisitions: 3, Handoffs: 2, Tokens: 3},
+		Acquisitions: 3, Handoffs: 2, Tokens: 3,
 		Availability: Availability{Seconds: 10, Quorate: 8, Served: 8, Acquired: 7, Ratio: 1, Without: []int{}},
 		Healing:      Healing{LongestMS: 12.5, BoundMS: 9100, Stuck: []string{}},
 		Leaks:        Leaks{Node: "a<b", Seconds: 5, Old: Usage{20 << 20, 40, 20}, Fresh: Usage{18 << 20, 39, 20}},
 		Errors:       map[string]int{"down": 2},
 		timeline:     newTimeline([]string{"a<b", "n2", "n3"}, []string{"one", "two"}, time.Hour, 10*time.Second),
 		injected: []*injection{
-			{Fault: Fault{Kind: Kill, For: time.Second, Nodes: []string{"n2"}}, begin: time.Second, end: 2 * time.Second},
-			{Fault: Fault{Kind: Cut, For: 3 * time.Second, Nodes: []string{"a<b", "n3"}}, begin: 4 * time.Second, end: 7 * time.Second},
-			{Fault: Fault{Kind: Break, Nodes: []string{"n2"}}, begin: 8 * time.Second, end: 8 * time.Second},
+			{Kind: Kill, For: time.Second, Nodes: []string{"n2"}, begin: time.Second, end: 2 * time.Second},
+			{Kind: Cut, For: 3 * time.Second, Nodes: []string{"a<b", "n3"}, begin: 4 * time.Second, end: 7 * time.Second},
+			{Kind: Break, Nodes: []string{"n2"}, begin: 8 * time.Second, end: 8 * time.Second},
 		},
 	}
 	r.timeline.record("a<b", "one", time.Hour+time.Second, time.Hour+2*time.Second)

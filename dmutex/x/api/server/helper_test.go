@@ -73,8 +73,7 @@ func serveAgent(listener *testListener, cfg Config) *testAgent {
 
 // sleep advances virtual time, and then waits until all goroutines are blocked.
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func keepNode() error { return nil }

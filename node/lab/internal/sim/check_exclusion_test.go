@@ -14,7 +14,7 @@ func newExclusion() *exclusion {
 
 // claimOf returns a claim that lasts until the given clock shows deadline.
 func claimOf(who string, c *clock, deadline node.Instant) *claim {
-	return &claim{target: target{lock: "L"}, who: who, clock: c, deadline: deadline, late: func() bool { return false }}
+	return &claim{lock: "L", who: who, clock: c, deadline: deadline, late: func() bool { return false }}
 }
 
 // Two claims at the same true instant are a violation, whatever their clocks show.
