@@ -45,7 +45,7 @@ func (c *cluster) preload(count int, record func(i int) value.Record) {
 // lasting returns a record without an expiry.
 func lasting(space value.Space, i int, data string) value.Record {
 	key := value.Key{Space: space, Lock: fmt.Sprintf("order/%06d", i)}
-	return value.Record{Key: key, Data: data, Ballot: 1}
+	return value.Record{Key: key, Value: value.Value{Data: data}, Ballot: 1}
 }
 
 func TestV5_HolderWhoseValueWasPurgedCannotWrite(t *testing.T) {

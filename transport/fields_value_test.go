@@ -20,7 +20,7 @@ func sampleValueMessage() *value.Message {
 		Repeated: true, CatchUp: true, Known: []uint64{67}, Equal: []bool{true},
 		Ranges: []value.Range{{After: value.Key{Space: 1, Lock: "y"}, Last: value.Key{Space: 1, Lock: "z"}, Compare: true, Hash: 68}},
 		Records: []*value.Record{{
-			Space: 1, Lock: "r", Data: "\x00\xff", Expires: 62, Ballot: 63, Sequence: 64,
+			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64,
 		}},
 	}
 }
@@ -48,8 +48,8 @@ func drawValueMessage(t *rapid.T) *value.Message {
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "records") {
 		m.Records = append(m.Records, &value.Record{
-			Key:  key(1),
-			Data: string(rapid.SliceOfN(rapid.Byte(), 0, value.MaxData).Draw(t, "data")), Expires: instant.Draw(t, "expires"),
+			Key:    key(1),
+			Value:  value.Value{Data: string(rapid.SliceOfN(rapid.Byte(), 0, value.MaxData).Draw(t, "data")), Expires: instant.Draw(t, "expires")},
 			Ballot: rapid.Uint64().Draw(t, "ballot"), Sequence: rapid.Uint64().Draw(t, "sequence"),
 		})
 	}
@@ -59,7 +59,7 @@ func drawValueMessage(t *rapid.T) *value.Message {
 func TestFullPageFitsAFrame(t *testing.T) {
 	for _, size := range [][2]int{{1, 0}, {32, 0}, {MaxLockName, 0}, {1, value.MaxData}, {MaxLockName, value.MaxData}} {
 		r := &value.Record{
-			Lock: strings.Repeat("n", size[0]), Data: strings.Repeat("d", size[1]), Expires: value.Never - 1,
+			Key: value.Key{Lock: strings.Repeat("n", size[0])}, Value: value.Value{Data: strings.Repeat("d", size[1]), Expires: value.Never - 1},
 			Ballot: math.MaxUint64, Sequence: math.MaxUint64,
 		}
 		m := sample(node.MsgValueReply)

@@ -9,7 +9,7 @@ import (
 func TestFormatsArePinned(t *testing.T) {
 	var records []*Record
 	for _, key := range []Key{{SpaceJob, "a"}, {SpaceUser, "b"}, {SpaceUser, "C"}} {
-		records = append(records, &Record{Key: key, Data: "d", Expires: 4, Ballot: 2, Sequence: 3})
+		records = append(records, &Record{Key: key, Value: Value{Data: "d", Expires: 4}, Ballot: 2, Sequence: 3})
 	}
 	stored := newTable(Batch{Records: records})
 	pins.Check(t, pins.Set{

@@ -82,7 +82,7 @@ func newRack(t testing.TB, seed uint64, names []string) *rack {
 	r.changed = sync.NewCond(&r.mu)
 	root := new(fs.Inode)
 	server, err := fs.Mount(r.dir, root, &fs.Options{
-		DirectMount: true, DisableXAttrs: true, DisableSplice: true,
+		MountOptions: fuse.MountOptions{DirectMount: true, DisableXAttrs: true, DisableSplice: true},
 		OnAdd: func(ctx context.Context) {
 			for _, name := range names {
 				d := &drive{rack: r, visible: image{}, durable: image{}}

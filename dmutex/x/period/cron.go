@@ -33,7 +33,7 @@ func parseCron(expression string) (Period, error) {
 	texts := strings.Fields(strings.ReplaceAll(expression, "?", "*"))
 	followsClock := texts[0][0] == '*' || texts[1][0] == '*'
 	debianOr := texts[2][0] != '*' && texts[4][0] != '*'
-	options := cron.LenientSteps // Cron accepts a step that exceeds its range, such as */60.
+	options := cron.LenientSteps // Like Debian's cron, accept a step that exceeds its range, such as */60.
 	for i, field := range [cronFields]cronField{
 		{cron.Minute, "a minute (0-59)"},
 		{cron.Hour, "an hour (0-23)"},

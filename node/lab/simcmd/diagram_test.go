@@ -150,7 +150,7 @@ func TestWindow(t *testing.T) {
 	if w := r.windowOf(run); w.from != 8*node.Second || w.to != 30*node.Second || w.rows != windowRows || !w.last {
 		t.Errorf("fails: %+v", w)
 	}
-	r = replay{begin: 1e9, end: 2e9, rows: 7, lock: "lock0", minor: true}
+	r = replay{begin: 1e9, end: 2e9, window: window{rows: 7, lock: "lock0", minor: true}}
 	if w := r.windowOf(run); w != (window{from: node.Second, to: 2 * node.Second, rows: 7, lock: "lock0", minor: true}) {
 		t.Errorf("asked for: %+v", w)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/lab"
@@ -45,7 +46,7 @@ func withLossyCallerAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T,
 	opts := clusterOptions{members: 3, agents: 2, state: inMemory, ttl: ttl, tokens: []string{testToken}, anyHost: true}
 	inCluster(t, opts, func(t *testing.T, c *cluster) {
 		caller := &lossyCaller{cluster: c, answer: []string{firstAgent, secondAgent}}
-		for prefersFirst := false; !prefersFirst; sleep(time.Nanosecond) { // The order depends on the time.
+		for prefersFirst := false; !prefersFirst; synctest.Sleep(time.Nanosecond) { // The order depends on the time.
 			caller.client = client.New(client.Config{
 				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: caller.dial, Lookup: caller.lookup,
 				IsOwnIP: func(netip.Addr) bool { return false },
@@ -54,7 +55,7 @@ func withLossyCallerAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T,
 			prefersFirst = ips[0] == netip.MustParseAddrPort(firstAgent).Addr()
 		}
 		f(t, caller)
-		sleep(3 * ttl)
+		synctest.Sleep(3 * ttl)
 	})
 }
 
@@ -179,7 +180,7 @@ func TestEachCallFindsTheAgentThatWorks(t *testing.T) {
 			t.Run(what+"/"+name, func(t *testing.T) {
 				withLossyCaller(t, func(t *testing.T, caller *lossyCaller) {
 					f.inject(caller)
-					sleep(testTTL)
+					synctest.Sleep(testTTL)
 					ctx, cancel := context.WithTimeout(t.Context(), min(f.within, 3*time.Second)+100*time.Millisecond)
 					defer cancel()
 					if call(ctx, caller); ctx.Err() != nil {
@@ -208,9 +209,9 @@ func TestWaiterTurnsToTheNextAgent(t *testing.T) {
 					lease, _ := caller.client.Lock(t.Context(), "y", client.Options{})
 					return lease
 				})
-				sleep(5 * time.Second)
+				synctest.Sleep(5 * time.Second)
 				f.inject(caller)
-				if sleep(f.within + 100*time.Millisecond); caller.nodes.Node("n02").Status().Waiting == 0 {
+				if synctest.Sleep(f.within + 100*time.Millisecond); caller.nodes.Node("n02").Status().Waiting == 0 {
 					t.Errorf("nobody waits at the second agent after %v", f.within)
 				}
 				_ = blocker.Unlock()
@@ -251,7 +252,7 @@ func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
 	const ttl = 2 * time.Minute
 	withLossyCallerAndTTL(t, ttl, func(t *testing.T, caller *lossyCaller) {
 		caller.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
-		sleep(ttl)
+		synctest.Sleep(ttl)
 		ctx, cancel := context.WithTimeout(t.Context(), ttl)
 		defer cancel()
 		if _, err := caller.client.TryLock(ctx, "x", client.Options{}); status.CodeOf(err) != status.CodeNoQuorum {
@@ -288,9 +289,9 @@ func TestLeaseStaysWithItsAgentWhenTheNameMoves(t *testing.T) {
 			t.Fatal(err)
 		}
 		caller.set(func() { caller.answer = []string{secondAgent} })
-		sleep(31 * time.Second)
+		synctest.Sleep(31 * time.Second)
 		_, _ = caller.client.Status(ctx) // This call starts a new lookup.
-		sleep(time.Second)
+		synctest.Sleep(time.Second)
 		caller.wantLease(caller.client.Lock(ctx, "y", client.Options{}))
 		caller.client.Close()
 		_, tokenErr := lease.Token(ctx)
@@ -310,10 +311,10 @@ func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		caller.kill()
 		left := lease.Remaining()
-		if sleep(left - time.Millisecond); left < testTTL/2 || lease.Context().Err() != nil {
+		if synctest.Sleep(left - time.Millisecond); left < testTTL/2 || lease.Context().Err() != nil {
 			t.Errorf("the lease has ended before its deadline, which was %v away", left)
 		}
 		time.AfterFunc(time.Millisecond, func() {
@@ -362,7 +363,7 @@ func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
 			}
 		}
 		caller.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Cut: true} })
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		began := time.Now()
 		_, err := caller.client.Lock(t.Context(), "x", client.Options{MaxWait: 7 * time.Second})
 		if status.CodeOf(err) != status.CodeNoQuorum || time.Since(began) > 8*time.Second {
@@ -396,7 +397,7 @@ func TestLoadBalancerIsNamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Close() // The first renewal needs another connection.
-		sleep(testTTL / 8)
+		synctest.Sleep(testTTL / 8)
 		if err := context.Cause(lease.Context()); !errors.Is(err, client.ErrLoadBalancer) || status.CodeOf(err) != status.CodeLost {
 			t.Errorf("got %v, want an early loss that names the load balancer", err)
 		}
@@ -421,7 +422,7 @@ func TestLoadBalancerIsNamedDuringTheProbesOfAnotherCall(t *testing.T) {
 			n := dials.Add(1)
 			if n == firstProbe {
 				close(probing)
-				sleep(testTTL / 8)
+				synctest.Sleep(testTTL / 8)
 			}
 			return []string{firstAgent, secondAgent}[n%2]
 		})
@@ -435,7 +436,7 @@ func TestLoadBalancerIsNamedDuringTheProbesOfAnotherCall(t *testing.T) {
 		if _, err := lease.Token(t.Context()); !errors.Is(err, client.ErrLoadBalancer) {
 			t.Errorf("got %v, want an error that names the load balancer", err)
 		}
-		sleep(testTTL / 4) // The probes of the renewal end.
+		synctest.Sleep(testTTL / 4) // The probes of the renewal end.
 	})
 }
 
@@ -465,10 +466,10 @@ func TestLoadBalancerIsNamedByConcurrentCalls(t *testing.T) {
 					t.Errorf("got %v, want an error that names the load balancer", err)
 				}
 			})
-			sleep(time.Millisecond)
+			synctest.Sleep(time.Millisecond)
 		}
 		calls.Wait()
-		sleep(testTTL / 4)
+		synctest.Sleep(testTTL / 4)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -106,7 +107,7 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 		holder := c.lock(client.Options{})
 		waiter := inBackground(func() *client.Lease { return c.lock(client.Options{}) })
 		c.server.SetTokens("another-token-for-the-next-callers")
-		sleep(3 * testTTL)
+		synctest.Sleep(3 * testTTL)
 		if _, err := c.client.Lock(t.Context(), "y", client.Options{}); status.CodeOf(err) != "unauthorized" {
 			t.Errorf("a new lease with the replaced token: got %v, want unauthorized", err)
 		}
@@ -135,14 +136,14 @@ func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 		for range 100 {
 			s.listener.raw(get("/v1/status", "Authorization: Bearer guess-number-one"))
 		}
-		sleep(firstLogInterval)
+		synctest.Sleep(firstLogInterval)
 		s.listener.raw(get("/v1/status", "Authorization: Bearer guess-number-two"))
 		lines := strings.Count(out.String(), "\n")
 		if lines != 2 || !strings.Contains(out.String(), "requests=100") || strings.Contains(out.String(), "guess") {
 			t.Errorf("101 refusals in %v wrote %d lines, want 2 that count them and show no token:\n%s", firstLogInterval, lines, out.String())
 		}
 		for range 4 * 60 * 3 { // A scraper with an old token polls for three hours.
-			sleep(15 * time.Second)
+			synctest.Sleep(15 * time.Second)
 			s.listener.raw(get("/metrics", "Authorization: Bearer an-old-token"))
 		}
 		if lines := strings.Count(out.String(), "\n"); lines > 12 {

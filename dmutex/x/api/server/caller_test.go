@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
@@ -40,7 +41,7 @@ func TestOnlyALocalCallerIsWatched(t *testing.T) {
 					t.Errorf("got %d %s, want a reading of the agent's clock: %v", w.Code, w.Body, test.sharesClock)
 				}
 				c.processes.kill(callerPID)
-				sleep(testTTL / 4)
+				synctest.Sleep(testTTL / 4)
 				c.wantHeld(!test.watched, "after the exit of the process that the agent sees")
 			})
 		})

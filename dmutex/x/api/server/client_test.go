@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -18,7 +19,7 @@ func TestClientRenewsItsLeaseUntilUnlock(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		lease := c.lock(client.Options{Label: "backup"})
 		for range 100 {
-			if sleep(testTTL / 10); lease.Remaining() < testTTL/2 {
+			if synctest.Sleep(testTTL / 10); lease.Remaining() < testTTL/2 {
 				t.Fatalf("only %v remain", lease.Remaining())
 			}
 		}
@@ -52,7 +53,7 @@ func TestShortLeasesWithTokensShareOneConnection(t *testing.T) {
 				t.Errorf("the token did not come with the lease: %v", err)
 			}
 			c.unlock(lease)
-			sleep(0)
+			synctest.Sleep(0)
 		}
 		if dials.Load() != 1 {
 			t.Errorf("got %d connections, want 1", dials.Load())
@@ -101,7 +102,7 @@ func TestCanceledLockLeavesTheQueue(t *testing.T) {
 			t.Errorf("got %v, want the context's error", err)
 		}
 		c.unlock(holder)
-		sleep(0)
+		synctest.Sleep(0)
 		c.wantHeld(false, "after the waiter was canceled")
 	})
 }
@@ -112,10 +113,10 @@ func TestClientsKeepLeaseAndQueueOrderAcrossRestarts(t *testing.T) {
 		var waiters []<-chan *client.Lease
 		for range 4 {
 			waiters = append(waiters, inBackground(func() *client.Lease { return c.lock(client.Options{}) }))
-			sleep(7 * time.Millisecond)
+			synctest.Sleep(7 * time.Millisecond)
 		}
 		c.restart()
-		sleep(2 * testTTL)
+		synctest.Sleep(2 * testTTL)
 		c.stop()
 		unlocked := inBackground(func() error { return holder.Unlock(t.Context()) })
 		c.start()
@@ -123,7 +124,7 @@ func TestClientsKeepLeaseAndQueueOrderAcrossRestarts(t *testing.T) {
 			t.Errorf("Unlock during a restart: %v", err)
 		}
 		for i, waiter := range waiters {
-			if sleep(time.Second); len(waiter) == 0 {
+			if synctest.Sleep(time.Second); len(waiter) == 0 {
 				t.Fatalf("waiter %d has lost its place", i)
 			}
 			c.unlock(<-waiter)
@@ -139,7 +140,7 @@ func TestClientKeepsItsDeadlineIfTheAgentForgetsTheLease(t *testing.T) {
 		_ = c.server.http.server.Close()
 		c.nodes.Kill("n01")
 		c.start()
-		sleep(testTTL / 2)
+		synctest.Sleep(testTTL / 2)
 		if lease.Context().Err() != nil || lease.Deadline() != deadline {
 			t.Errorf("got %v and the deadline %v, want the unchanged deadline %v", lease.Context().Err(), lease.Deadline(), deadline)
 		}

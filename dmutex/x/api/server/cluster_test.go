@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	logtest "github.com/sirupsen/logrus/hooks/test"
@@ -193,7 +194,7 @@ func (c *cluster) killAgents() {
 		_ = a.http.server.Close()
 		a.listener.process.Kill()
 	}
-	sleep(time.Minute)
+	synctest.Sleep(time.Minute)
 }
 
 func (c *cluster) closeNode() error { return c.nodes.Node("n01").Close(c.t.Context()) }

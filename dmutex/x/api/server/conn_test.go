@@ -42,7 +42,7 @@ func TestCallerThatHalfClosesCountsAsGone(t *testing.T) {
 			if text := string(response); !strings.HasPrefix(text, "HTTP/1.1 500 ") || !strings.Contains(text, "canceled") {
 				t.Errorf("%q: got %q, want status 500 for a canceled call", request, text)
 			}
-			sleep(testTTL / 2)
+			synctest.Sleep(testTTL / 2)
 			if node := c.nodes.Node("n01").Status(); node.Waiting != 0 {
 				t.Errorf("%q: %d callers wait, want none", request, node.Waiting)
 			}

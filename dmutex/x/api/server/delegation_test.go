@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -102,7 +103,7 @@ func TestDelegatedWriteTakesEffectOnce(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(_ *testing.T, c *cluster) {
 		d := c.delegate("")
 		defer d.release()
-		for _, between := range []func(){func() {}, func() { sleep(testTTL) }, d.restartAgent} {
+		for _, between := range []func(){func() {}, func() { synctest.Sleep(testTTL) }, d.restartAgent} {
 			c.wantValue("b", nil)(d.set("b"))
 			sequence := d.put(status.CodeSequenceNeeded, 0)
 			between()
@@ -135,7 +136,7 @@ func TestRestartWaitsForARunningWrite(t *testing.T) {
 		defer d.release()
 		c.delays.Store("Update", testTTL/5)
 		written := inBackground(func() bool { c.wantValue("b", nil)(d.set("b")); return true })
-		sleep(testTTL / 10)
+		synctest.Sleep(testTTL / 10)
 		d.restartAgent()
 		<-written
 	})
@@ -174,7 +175,7 @@ func TestConcurrentProcessesDoNotFail(t *testing.T) {
 			})
 		}
 		for sequence := 1; sequence < 12; sequence++ {
-			sleep(time.Second + updateTime/3)
+			synctest.Sleep(time.Second + updateTime/3)
 			began := time.Now()
 			c.wantStorage("200 ", storageCall{"POST", "forget", ""}, d.lease.Secret, sequence)
 			if took := time.Since(began); took > 3*updateTime {
@@ -234,7 +235,7 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 	for name, end := range map[string]func(delegate){
 		"released":    delegate.release,
 		"forced":      func(d delegate) { _, _ = d.client.ForceUnlock(d.t.Context(), "x", d.lease.ID, "ann") },
-		"partitioned": func(d delegate) { d.nodes.Links().Isolate("n01"); sleep(2 * testTTL) },
+		"partitioned": func(d delegate) { d.nodes.Links().Isolate("n01"); synctest.Sleep(2 * testTTL) },
 		"forgotten":   func(d delegate) { d.release(); d.restart() },
 		"replaced by a second lease of the request": func(d delegate) {
 			d.release()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -31,10 +32,10 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 					if restart {
 						c.restart()
 					}
-					sleep(5*testTTL + 7*time.Millisecond) // No timer is due at this time.
+					synctest.Sleep(5*testTTL + 7*time.Millisecond) // No timer is due at this time.
 					c.wantHeld(true, "while the last process runs")
 					c.processes.kill(test.last)
-					sleep(0)
+					synctest.Sleep(0)
 					c.wantHeld(false, "as soon as the last process has exited")
 				})
 			})
@@ -48,7 +49,7 @@ func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
 		info, _ := proxy.Of(c.nodes.Node("n01")).Inspect(t.Context(), "x")
 		holder := info.Lock.Holders[0]
 		c.processes.kill(callerPID, guardPID, groupPID)
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		if got := c.log.LastEntry().Data; got[logging.RequestIDKey] != holder.RequestID || got[logging.LeaseIDKey] != holder.LeaseID {
 			t.Errorf("got the fields %v, want the request %s and the lease %s", got, holder.RequestID, holder.LeaseID)
 		}
@@ -61,16 +62,16 @@ func TestLeaseEndsAtTheExitOfItsLastProcess(t *testing.T) {
 		inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 			lease := c.supervised()
 			for _, pid := range order {
-				sleep(nextCallTime)
+				synctest.Sleep(nextCallTime)
 				checks := c.processes.checks.Load()
-				sleep(recheckInterval * 2 / 3)
+				synctest.Sleep(recheckInterval * 2 / 3)
 				if more := c.processes.checks.Load() - checks; more > 4 {
 					t.Errorf("exits in the order %v: %d checks while no process exited, want at most 4", order, more)
 				}
 				c.wantHeld(true, "while a process runs")
 				c.processes.kill(pid)
 			}
-			sleep(0)
+			synctest.Sleep(0)
 			c.want("409 not_held exited", "x/renew", lease.body())
 		})
 	}
@@ -81,10 +82,10 @@ func TestKilledCallerEndsItsLeaseDuringAWatch(t *testing.T) {
 		lease := c.supervised()
 		connected, disconnect := context.WithCancel(t.Context())
 		inBackground(func() *reply { return c.call(connected, "x/watch", lease.with(`"wait_ms":60000`)) })
-		sleep(testTTL / 7)
+		synctest.Sleep(testTTL / 7)
 		c.processes.kill(callerPID, guardPID, groupPID)
 		disconnect()
-		sleep(5 * time.Millisecond)
+		synctest.Sleep(5 * time.Millisecond)
 		c.wantHeld(false, "5 ms after the exit")
 	})
 }
@@ -95,10 +96,10 @@ func TestAgentPollsIfItCannotWaitForAnExit(t *testing.T) {
 			inCluster(t, clusterOptions{members: 3}, func(_ *testing.T, c *cluster) {
 				c.processes.awaitExit = func() error { return err }
 				c.supervised()
-				sleep(testTTL / 7) // A busy loop would stop virtual time.
+				synctest.Sleep(testTTL / 7) // A busy loop would stop virtual time.
 				c.wantHeld(true, "while the processes run")
 				c.processes.kill(callerPID, guardPID, groupPID)
-				sleep(blindCheckInterval)
+				synctest.Sleep(blindCheckInterval)
 				c.wantHeld(false, "after the processes have exited")
 			})
 		})
@@ -109,9 +110,9 @@ func TestProcessThatLeavesTheGroupStopsKeepingTheLease(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(_ *testing.T, c *cluster) {
 		c.supervised()
 		c.processes.kill(callerPID, guardPID)
-		sleep(2 * testTTL)
+		synctest.Sleep(2 * testTTL)
 		c.processes.starts.Delete(groupPID)
-		sleep(recheckInterval)
+		synctest.Sleep(recheckInterval)
 		c.wantHeld(false, "after the group has become empty")
 	})
 }
@@ -134,9 +135,9 @@ func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
 		wantLost(1, "after the caller gave up")
 		c.supervised()
 		c.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.
-		sleep(testTTL - time.Millisecond)
+		synctest.Sleep(testTTL - time.Millisecond)
 		c.wantHeld(true, "within the TTL")
-		sleep(time.Millisecond)
+		synctest.Sleep(time.Millisecond)
 		wantLost(2, "after the caller was stopped")
 	})
 }
@@ -156,9 +157,9 @@ func TestInvisibleProcessesNeitherKeepNorEndALease(t *testing.T) {
 			inCluster(t, clusterOptions{members: 1}, func(_ *testing.T, c *cluster) {
 				c.want("200", "x/watch", c.want("200", "x/acquire", "{"+fields[0]+"}").with(fields[1]))
 				c.processes.kill(callerPID)
-				sleep(testTTL - time.Millisecond)
+				synctest.Sleep(testTTL - time.Millisecond)
 				c.wantHeld(true, "within the TTL")
-				sleep(time.Millisecond)
+				synctest.Sleep(time.Millisecond)
 				c.wantHeld(false, "after the TTL")
 			})
 		})
@@ -183,7 +184,7 @@ func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
 		if held := c.rival("n02").Sub(acquired); held.Truncate(time.Second) != time.Second {
 			t.Errorf("the lock was free after %v, want its TTL of 1s", held)
 		}
-		sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -69,11 +68,6 @@ func serveAgent(listener *testListener, cfg Config) *testAgent {
 	a := &testAgent{Server: New(cfg), listener: listener, served: make(chan error, 1)}
 	go func() { a.served <- a.Serve(listener) }()
 	return a
-}
-
-// sleep advances virtual time, and then waits until all goroutines are blocked.
-func sleep(d time.Duration) {
-	synctest.Sleep(d)
 }
 
 func keepNode() error { return nil }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -31,11 +32,11 @@ func TestLongPollReturnsAtAChangeAndItsIndexSurvivesARestart(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		nobody := c.holders("")
 		poll := inBackground(func() wire.HoldersResponse { return c.holders("?index=" + nobody.Index) })
-		if sleep(10 * testTTL); len(poll) > 0 {
+		if synctest.Sleep(10 * testTTL); len(poll) > 0 {
 			t.Fatal("the poll returned without a change")
 		}
 		lease := c.hold("n02", "x", dmutex.WithLabel("h2:80"))
-		if sleep(testTTL / 10); len(poll) == 0 {
+		if synctest.Sleep(testTTL / 10); len(poll) == 0 {
 			t.Fatal("the poll did not return at the change")
 		}
 		held := <-poll
@@ -79,14 +80,14 @@ func TestPollsShareOneWatchThatEndsAfterTheLastPoll(t *testing.T) {
 		for range 20 {
 			go c.holders(query)
 		}
-		sleep(10 * time.Second)
+		synctest.Sleep(10 * time.Second)
 		c.wantWatches("during the polls", 1)
-		sleep(10*time.Second + proxy.WatchLinger/2)
+		synctest.Sleep(10*time.Second + proxy.WatchLinger/2)
 		c.wantWatches("between two polls", 1)
 		c.holders("")
-		sleep(proxy.WatchLinger * 3 / 4)
+		synctest.Sleep(proxy.WatchLinger * 3 / 4)
 		c.wantWatches("soon after the last poll", 1)
-		sleep(proxy.WatchLinger / 2)
+		synctest.Sleep(proxy.WatchLinger / 2)
 		c.wantWatches("long after the last poll", 0)
 	})
 }
@@ -99,9 +100,9 @@ func TestLongPollDoesNotWaitWhileTheAgentDrains(t *testing.T) {
 			return code
 		})
 		c.want("200", "y/acquire", "") // The lease keeps the agent draining.
-		sleep(time.Second)
+		synctest.Sleep(time.Second)
 		stopped := inBackground(func() error { return c.server.Shutdown(t.Context(), c.closeNode) })
-		sleep(time.Millisecond)
+		synctest.Sleep(time.Millisecond)
 		if len(poll) == 0 || <-poll != http.StatusServiceUnavailable {
 			t.Error("the poll did not fail when the agent began to drain")
 		}
@@ -125,7 +126,7 @@ func TestLongPollRefusesBadQueriesAndTooManyLocks(t *testing.T) {
 				t.Fatalf("lock %d: got %d %s", i, code, body)
 			}
 		}
-		sleep(proxy.WatchLinger)
+		synctest.Sleep(proxy.WatchLinger)
 		c.holders("")
 	})
 }
@@ -150,7 +151,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 			cancel,
 		} {
 			step()
-			sleep(3 * testTTL)
+			synctest.Sleep(3 * testTTL)
 		}
 		if got, want := <-result, []string{"0", "1", "2", "0closed", "2", "0no_quorum", "0"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
@@ -167,7 +168,7 @@ func TestAgentShowsNoLeaseOfItsOwnThatIsOver(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: 20 * time.Millisecond} })
 		lease := c.hold("n01", "x")
-		sleep(testTTL / 10)
+		synctest.Sleep(testTTL / 10)
 		if got := c.holders(""); len(got.Holders) != 1 {
 			t.Fatalf("got %+v, want the holder", got)
 		}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -82,7 +83,7 @@ func TestCallersPreferTheirOwnHostAndSpreadOverTheOthers(t *testing.T) {
 			chosen := func(host string) map[string]int {
 				counts := map[string]int{}
 				for range 60 {
-					sleep(time.Millisecond)
+					synctest.Sleep(time.Millisecond)
 					lease := c.lockWith(c.caller(host, client.Config{Addr: addr}), "x")
 					counts[lease.Agent()]++
 					_ = lease.Unlock(t.Context())
@@ -163,7 +164,7 @@ func TestNoCallWaitsBehindASilentAgent(t *testing.T) {
 						}
 					}
 					undo()
-					if sleep(testTTL); c.nodes.Node("n01").Status().Acquired != 0 {
+					if synctest.Sleep(testTTL); c.nodes.Node("n01").Status().Acquired != 0 {
 						t.Error("the silent agent has received a request for a lock")
 					}
 				})
@@ -177,16 +178,16 @@ func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 		onThreeAgents(t, func(t *testing.T, c *cluster) {
 			leader := c.lockWith(c.caller("n02", client.Config{}), "x")
 			standby := inBackground(func() *client.Lease { return c.lockWith(c.caller("n01", client.Config{}), "x") })
-			sleep(testTTL)
+			synctest.Sleep(testTTL)
 			start := c.stopAgent("n01")
-			if sleep(outage); c.nodes.Node("n02").Status().Waiting+c.nodes.Node("n03").Status().Waiting != 1 {
+			if synctest.Sleep(outage); c.nodes.Node("n02").Status().Waiting+c.nodes.Node("n03").Status().Waiting != 1 {
 				t.Error("the standby does not wait at another agent")
 			}
 			start()
 			for c.nodes.Node("n01").Ready() != nil {
-				sleep(10 * time.Millisecond)
+				synctest.Sleep(10 * time.Millisecond)
 			}
-			sleep(300 * time.Millisecond)
+			synctest.Sleep(300 * time.Millisecond)
 			released := time.Now()
 			_ = leader.Unlock(t.Context())
 			lease := <-standby
@@ -195,7 +196,7 @@ func TestStandbyReturnsToItsLocalAgent(t *testing.T) {
 			}
 			c.wantLeaders("after the return", "n01")
 			_ = lease.Unlock(t.Context())
-			if sleep(time.Second); c.nodes.Node("n03").Status().Acquired+c.nodes.Node("n02").Status().Acquired != 1 {
+			if synctest.Sleep(time.Second); c.nodes.Node("n03").Status().Acquired+c.nodes.Node("n02").Status().Acquired != 1 {
 				t.Error("a remote agent has acquired the lock for the standby too")
 			}
 		})
@@ -208,21 +209,21 @@ func TestChosenSuccessorStaysAtItsRemoteAgent(t *testing.T) {
 		leader := c.lockWith(operator, "x")
 		other := inBackground(func() *client.Lease { return c.lockWith(c.caller("n03", client.Config{}), "x") })
 		start := c.stopAgent("n01")
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		chosen := inBackground(func() *client.Lease { return c.lockWith(c.caller("n01", client.Config{}), "x") })
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		if err := operator.RequestStepDown(t.Context(), "x", leader.ID(), "ann", "n01"); err != nil {
 			t.Error(err)
 		}
 		start()
-		sleep(3 * testTTL)
+		synctest.Sleep(3 * testTTL)
 		if lock, _ := operator.InspectLock(t.Context(), "x"); !lock.Holders[0].SteppingDown {
 			t.Errorf("an inspection shows %+v, want that the holder is stepping down", lock.Holders[0])
 		}
 		_ = leader.Unlock(t.Context())
 		select {
 		case lease := <-chosen:
-			sleep(100 * time.Millisecond)
+			synctest.Sleep(100 * time.Millisecond)
 			if lease.Agent() == c.addr("n01") {
 				t.Error("the successor has moved to its local agent")
 			}
@@ -260,7 +261,7 @@ func TestStandbyBacksOffFromALocalAgentThatOnlySeemsReady(t *testing.T) {
 		standby := inBackground(func() *client.Lease {
 			return c.lockWith(c.caller("n01", client.Config{Addr: c.addr("n01") + "," + c.addr("n02"), Dial: dial}), "x")
 		})
-		sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		table := c.agents["n02"].leases
 		table.mu.Lock()
 		returns := len(table.ended)
@@ -279,7 +280,7 @@ func TestLeaderCheckPassesOnlyOnTheHostOfTheHolder(t *testing.T) {
 			c.wantLeaders("with a holder on "+holder, want...)
 			for _, host := range agentHosts() {
 				c.stopAgent(host)()
-				sleep(time.Second)
+				synctest.Sleep(time.Second)
 				c.wantLeaders("with a holder on "+holder+", after a restart of "+host, want...)
 			}
 			if err := lease.Unlock(t.Context()); err != nil {
@@ -295,7 +296,7 @@ func TestLeaderCheckDoesNotKnowTheLeasesOfOtherAgents(t *testing.T) {
 		lease := c.lockWith(c.caller("n01", client.Config{}), "x")
 		start()
 		for range 3 {
-			sleep(testTTL)
+			synctest.Sleep(testTTL)
 			c.wantLeaders("with a holder on n01 whose lease is from " + lease.Agent())
 		}
 		if err := lease.Unlock(t.Context()); err != nil {
@@ -332,7 +333,7 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 						write(text)
 					}
 					c.rotate(step, file, next)
-					sleep(2 * testTTL)
+					synctest.Sleep(2 * testTTL)
 				}
 				for name, call := range everyCall() {
 					if err := call(t.Context(), caller); err != nil {
@@ -344,7 +345,7 @@ func TestCallersFollowARotatedToken(t *testing.T) {
 					t.Errorf("the holder: %v", err)
 				}
 				if lease := <-waiter; lease != nil {
-					if sleep(time.Second); latest() != "waiter" {
+					if synctest.Sleep(time.Second); latest() != "waiter" {
 						t.Errorf("the watcher reports %s, want the waiter", latest())
 					}
 					_ = lease.Unlock(t.Context())
@@ -366,7 +367,7 @@ func (c *cluster) rotate(step, file, token string) {
 		case step == "restart":
 			c.tokens = []string{token}
 			c.stopAgent(host)()
-			sleep(testTTL)
+			synctest.Sleep(testTTL)
 		}
 	}
 }
@@ -400,7 +401,7 @@ func wantMonitor(t *testing.T, lease *client.Lease) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	sleep(2 * time.Second)
+	synctest.Sleep(2 * time.Second)
 	_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 	if _, err := conn.Read(make([]byte, 1)); !os.IsTimeout(err) {
 		t.Errorf("the connection of Monitor has ended: %v", err)

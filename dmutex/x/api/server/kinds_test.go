@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -47,9 +48,9 @@ func TestSlotsAndReadersSurviveARestart(t *testing.T) {
 					t.Errorf("got the slots %d and %d", first.Slot(), second.Slot())
 				}
 				waiter := inBackground(func() *client.Lease { return c.lock(client.Options{Limit: opts.Limit}) })
-				sleep(time.Second)
+				synctest.Sleep(time.Second)
 				c.restart()
-				sleep(3 * testTTL)
+				synctest.Sleep(3 * testTTL)
 				if code, _ := c.get("/leaderz?lock=x"); code != http.StatusServiceUnavailable || len(waiter) > 0 {
 					t.Errorf("after the restart, /leaderz has status %d, and %d waiters hold the lock", code, len(waiter))
 				}
@@ -102,7 +103,7 @@ func TestWarningAboutAnotherLimitArrivesBeforeThePollEnds(t *testing.T) {
 		waiter := inBackground(func() *client.Lease {
 			return c.lock(client.Options{Limit: 2, OnWaiting: func(w *status.Error) { warning = w.Warning }})
 		})
-		sleep(testTTL / 10)
+		synctest.Sleep(testTTL / 10)
 		c.unlock(holder)
 		c.unlock(<-waiter)
 		c.unlock(other)
@@ -173,14 +174,14 @@ func (c *cluster) force(name string) {
 	if _, err := c.client.ForceUnlock(c.t.Context(), name, lock.Holders[0].LeaseID, "ann"); err != nil {
 		c.t.Error(err)
 	}
-	sleep(testTTL / 10)
+	synctest.Sleep(testTTL / 10)
 }
 
 func TestLockAllBeginsAgainIfAnEarlierLockIsLost(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		blocker := c.hold("n02", "y")
 		result := c.lockAll(map[string]client.Options{"z": {}, "y": {Shared: true}, "x": {}})
-		sleep(2 * testTTL)
+		synctest.Sleep(2 * testTTL)
 		c.wantHeld(true, "during the wait for y")
 		if lock, _ := c.client.InspectLock(t.Context(), "z"); len(lock.Holders) > 0 {
 			t.Error("z was acquired before y")
@@ -206,11 +207,11 @@ func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		blocker, opts := c.hold("n02", "y"), client.Options{Process: wire.Process{PID: callerPID, Start: callerPID}}
 		result := c.lockAll(map[string]client.Options{"x": opts, "y": opts})
-		sleep(time.Second)
+		synctest.Sleep(time.Second)
 		_ = c.server.http.server.Close()
 		c.nodes.Kill("n01")
 		c.start()
-		sleep(3 * testTTL)
+		synctest.Sleep(3 * testTTL)
 		_ = blocker.Unlock()
 		leases := <-result
 		c.wantHeld(true, "after LockAll")
@@ -240,7 +241,7 @@ func TestLockAllDoesNotDelayAnAgentThatDrains(t *testing.T) {
 		blocker := c.hold("n02", "y")
 		defer func() { _ = blocker.Unlock() }()
 		go func() { _, _ = c.client.LockAll(t.Context(), map[string]client.Options{"x": {}, "y": {}}) }()
-		sleep(time.Second)
+		synctest.Sleep(time.Second)
 		began := time.Now()
 		if c.stop(); time.Since(began) > testTTL {
 			t.Errorf("the agent stopped after %v", time.Since(began))
@@ -255,7 +256,7 @@ func TestTokenTakesNoRoundTripOfItsOwn(t *testing.T) {
 		c.nodes.Links().SetAll(func(string, string) lab.Link { return lab.Link{Delay: roundTrip / 2} })
 		takes := func(roundTrips time.Duration, what string, f func()) {
 			t.Helper()
-			sleep(2 * testTTL)
+			synctest.Sleep(2 * testTTL)
 			began := time.Now()
 			if f(); time.Since(began) != roundTrips*roundTrip {
 				t.Errorf("%s took %v, want %v", what, time.Since(began), roundTrips*roundTrip)

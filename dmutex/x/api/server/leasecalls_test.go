@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -102,7 +103,7 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 		c.want("400 bad_request", "x/renew", "{"+ownSecret+"}")
 		second := c.waiter(t.Context())
 		for began := time.Now(); time.Since(began) < 3*testTTL; {
-			sleep(testTTL / 2)
+			synctest.Sleep(testTTL / 2)
 			if got := c.want("202 waiting", "x/acquire", pollBody); time.Duration(got.Since) < time.Since(began) {
 				t.Errorf("the lock is reported as held for %v, want at least %v", time.Duration(got.Since), time.Since(began))
 			}
@@ -165,11 +166,11 @@ func TestPartitionedAgentWarnsAndThenReportsTheLoss(t *testing.T) {
 			t.Error("a healthy lease has a warning")
 		}
 		c.nodes.Links().Isolate("n01")
-		sleep(testTTL / 2)
+		synctest.Sleep(testTTL / 2)
 		if losing := c.want("200", "x/renew", lease.body()).Losing; losing == nil || len(losing.Missing) != 2 {
 			t.Errorf("got the warning %+v, want two missing members", losing)
 		}
-		sleep(testTTL / 2)
+		synctest.Sleep(testTTL / 2)
 		c.want("409 not_held "+string(status.ReasonPartitioned), "x/renew", lease.body())
 		c.want("503 no_quorum", "x/acquire", "")
 	})
@@ -280,9 +281,9 @@ func TestBriefLeasesCostFewerMessages(t *testing.T) {
 		messages := func(opts client.Options) uint64 {
 			before := lab.Traffic(c.nodes.Node("n01")).LockMessages
 			lease := c.lock(opts)
-			sleep(0)
+			synctest.Sleep(0)
 			c.unlock(lease)
-			sleep(0)
+			synctest.Sleep(0)
 			return lab.Traffic(c.nodes.Node("n01")).LockMessages - before
 		}
 		if brief, long := messages(client.Options{Brief: true}), messages(client.Options{}); brief > 2*3 || long != 2*6 {

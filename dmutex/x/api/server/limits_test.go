@@ -62,7 +62,7 @@ func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) 
 					}()
 				}
 				c.wantStatusQuickly()
-				sleep(2 * testTTL)
+				synctest.Sleep(2 * testTTL)
 				c.unlock(holder)
 			})
 		})
@@ -115,7 +115,7 @@ func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
 				}
 			}()
 		}
-		sleep(time.Second / 2)
+		synctest.Sleep(time.Second / 2)
 		c.wantStatusQuickly()
 		for range 12 {
 			<-done

@@ -152,14 +152,14 @@ func TestMemoryBeforeAuthenticationIsBounded(t *testing.T) {
 				s.server.SetTokens(testToken)
 				before := memoryInUse()
 				open := occupy(t, func() (net.Conn, error) { return s.listener.dial(t.Context(), "", "") }, maxAnonymous+200, text)
-				sleep(burstPatience + time.Second)
+				synctest.Sleep(burstPatience + time.Second)
 				if grown := memoryInUse() - before; open.Load() > maxAnonymous || grown > memoryBound {
 					t.Errorf("%d connections are open, and use %d MiB", open.Load(), grown>>20)
 				}
 				if code, _ := s.listener.raw(get("/v1/status", "Authorization: Bearer "+testToken)); code != 200 {
 					t.Errorf("a caller with a token got status %d", code)
 				}
-				sleep(idleTimeout + bodyTimeout)
+				synctest.Sleep(idleTimeout + bodyTimeout)
 				if open.Load() != 0 {
 					t.Errorf("%d connections remain", open.Load())
 				}
@@ -193,7 +193,7 @@ func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 		request("idle", idle)
 		slow, _ := from("far")()
 		open := occupy(t, from("flood"), 100, "")
-		sleep(4 * time.Second)
+		synctest.Sleep(4 * time.Second)
 		if open.Load() > 12 {
 			t.Errorf("%d anonymous connections are open", open.Load())
 		}
@@ -223,7 +223,7 @@ func TestBurstOfSlowCallersIsServed(t *testing.T) {
 				go func() {
 					defer conn.Close()
 					_, _ = io.WriteString(conn, request[:1])
-					sleep(busy + 3*idleGrace + time.Duration(i)*time.Millisecond)
+					synctest.Sleep(busy + 3*idleGrace + time.Duration(i)*time.Millisecond)
 					_, _ = io.WriteString(conn, request[1:])
 					if _, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
 						served.Add(1)
@@ -231,7 +231,7 @@ func TestBurstOfSlowCallersIsServed(t *testing.T) {
 				}()
 				synctest.Wait() // The backlog is limited.
 			}
-			if sleep(headerTimeout); served.Load() != callers {
+			if synctest.Sleep(headerTimeout); served.Load() != callers {
 				t.Errorf("busy for %v: %d of %d callers were served", busy, served.Load(), callers)
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -62,7 +63,7 @@ func (c *cluster) addSocket(listenPort func() (net.Listener, error)) *fakeSocket
 		listeners.endpoints.Port = access.DefaultPort
 	}
 	go func() { _ = c.server.ServeAll(listeners) }()
-	sleep(time.Millisecond)
+	synctest.Sleep(time.Millisecond)
 	return socket
 }
 
@@ -127,7 +128,7 @@ func TestRolesOnTheSocket(t *testing.T) {
 					t.Errorf("%+v, %s %s: admitted is %v", test, to.method, to.path, got)
 				}
 			}
-			sleep(2 * testTTL) // The leases of this round expire.
+			synctest.Sleep(2 * testTTL) // The leases of this round expire.
 		}
 	})
 }
@@ -143,7 +144,7 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer lease.Abandon()
-		sleep(time.Second) // The renewals have their connection now.
+		synctest.Sleep(time.Second) // The renewals have their connection now.
 		_, err = lease.BeginJob(t.Context(), wire.BeginRequest{Period: "ever", Asked: time.Now(), Now: time.Now()})
 		err = errors.Join(err, lease.FinishJob(t.Context(), nil), lease.ForgetJob(t.Context()))
 		_, forceErr := root.ForceUnlock(t.Context(), "x", lease.ID(), "somebody")
@@ -170,7 +171,7 @@ func TestPortIsOpenedOnceItIsFree(t *testing.T) {
 			return port, nil
 		})
 		for _, want := range []bool{true, false} {
-			sleep(59 * time.Second)
+			synctest.Sleep(59 * time.Second)
 			warnings := c.nodes.Node("n01").Status().Warnings
 			if got := slices.ContainsFunc(warnings, func(p status.Problem) bool { return p.Code == problem.PortTaken }); got != want {
 				t.Errorf("the warnings are %v, want %s: %v", warnings, problem.PortTaken, want)
@@ -193,7 +194,7 @@ func TestFloodOfThePortDoesNotDelayTheSocket(t *testing.T) {
 				}
 				defer conn.Close()
 				_, _ = io.WriteString(conn, request)
-				sleep(time.Microsecond) // The simulated backlog is short.
+				synctest.Sleep(time.Microsecond) // The simulated backlog is short.
 			}
 			member := client.New(client.Config{Dial: socket.as(memberUID)})
 			defer member.Close()

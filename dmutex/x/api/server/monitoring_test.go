@@ -129,7 +129,7 @@ func TestFloodsOnMonitoringDisturbNeitherTheAPINorHealthChecks(t *testing.T) {
 						time.Sleep(3 * testTTL)
 					})
 				}
-				sleep(idleGrace / 2)
+				synctest.Sleep(idleGrace / 2)
 				c.wantStatusQuickly()
 				began := time.Now()
 				if code, _ := m.listener.raw(get("/leaderz?lock=x")); code != http.StatusOK || time.Since(began) > 2*time.Second {
@@ -178,7 +178,7 @@ func TestMonitoringCollectsOnceASecond(t *testing.T) {
 		began := time.Now()
 		for time.Since(began) < 5*metricsAge/2 {
 			m.listener.raw(get("/metrics"))
-			sleep(metricsAge / 10)
+			synctest.Sleep(metricsAge / 10)
 		}
 		if got := m.collected.Load(); got != 3 {
 			t.Errorf("the metrics were collected %d times in %v, want 3", got, time.Since(began))

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
@@ -45,7 +46,7 @@ func TestLeaseOfARemovedTokenEnds(t *testing.T) {
 		"replaced by a restart": {func(c *cluster) { c.tokens = []string{next}; c.restart() }, retirementTime},
 		"replaced, then restart": {func(c *cluster) {
 			c.setTokens(next)
-			sleep(time.Minute)
+			synctest.Sleep(time.Minute)
 			c.restart()
 		}, retirementTime - time.Minute},
 	}
@@ -53,26 +54,26 @@ func TestLeaseOfARemovedTokenEnds(t *testing.T) {
 		for name, removal := range removals {
 			t.Run(holder+", "+name, func(t *testing.T) {
 				inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
-					sleep(0)
+					synctest.Sleep(0)
 					c.setTokens(old, testToken)
 					_, lease := c.callWith(old, "acquire", `{"ttl_ms":3600000,`+callerField+"}")
 					c.callWith(old, "renew", lease.body())
 					hold(c, lease)
-					sleep(time.Second / 2)
+					synctest.Sleep(time.Second / 2)
 					removal.remove(c)
 					if removal.grace > 0 {
-						sleep(removal.grace - testTTL)
+						synctest.Sleep(removal.grace - testTTL)
 						if code, _ := c.callWith(old, "renew", lease.body()); code != 200 {
 							t.Errorf("a renewal with the retired token: got status %d", code)
 						}
-						sleep(testTTL)
+						synctest.Sleep(testTTL)
 					}
-					sleep(testTTL / 2)
+					synctest.Sleep(testTTL / 2)
 					c.wantHeld(true, "while the last response may promise the lock")
 					if code, _ := c.callWith(old, "renew", lease.body()); code != 401 {
 						t.Errorf("a renewal with the revoked token: got status %d", code)
 					}
-					sleep(testTTL/2 + time.Millisecond)
+					synctest.Sleep(testTTL/2 + time.Millisecond)
 					c.wantHeld(false, "one lease TTL after the revocation")
 					if code, _ := c.send("", "GET /v1/locks/x/value", "", wire.ValueSecretHeader, lease.ValueSecret); code != 409 {
 						t.Errorf("the value secret: got status %d", code)
@@ -88,11 +89,11 @@ func TestValidTokenKeepsTheLeaseOfARevokedOne(t *testing.T) {
 		c.setTokens(testToken, nextToken)
 		_, lease := c.callWith(testToken, "acquire", "{"+callerField+"}")
 		c.callWith(testToken, "watch", lease.with(commandField))
-		sleep(time.Minute) // Only the command keeps the lease.
+		synctest.Sleep(time.Minute) // Only the command keeps the lease.
 		c.setTokens(nextToken)
-		sleep(testTTL / 2)
+		synctest.Sleep(testTTL / 2)
 		c.callWith(nextToken, "renew", lease.body())
-		sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		if code, _ := c.callWith(nextToken, "release", lease.body()); code != 200 {
 			t.Errorf("the release: got status %d", code)
 		}
@@ -106,7 +107,7 @@ func TestTokenThatIsListedAgainStaysValid(t *testing.T) {
 		c.callWith(testToken, "renew", lease.body())
 		c.setTokens(nextToken)
 		c.setTokens(testToken)
-		sleep(retirementTime + time.Minute)
+		synctest.Sleep(retirementTime + time.Minute)
 		if code, _ := c.callWith(testToken, "release", lease.body()); code != 200 {
 			t.Errorf("the release: got status %d", code)
 		}
@@ -128,9 +129,9 @@ func TestBlockingCallsOfARevokedTokenEnd(t *testing.T) {
 				codes <- code
 			}()
 		}
-		sleep(time.Second)
+		synctest.Sleep(time.Second)
 		c.setTokens(nextToken)
-		if sleep(time.Second); len(codes) != 3 || c.nodes.Node("n01").Status().Waiting != 0 {
+		if synctest.Sleep(time.Second); len(codes) != 3 || c.nodes.Node("n01").Status().Waiting != 0 {
 			t.Errorf("%d of 3 calls have ended, and %d callers wait", len(codes), c.nodes.Node("n01").Status().Waiting)
 		}
 		for len(codes) > 0 {

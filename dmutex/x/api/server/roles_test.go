@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
@@ -129,7 +130,7 @@ func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
 			if got != want {
 				t.Errorf("%s:\n got %s\nwant %s", request, got, want)
 			}
-			sleep(2 * testTTL) // The leases of this round expire.
+			synctest.Sleep(2 * testTTL) // The leases of this round expire.
 		}
 	})
 }
@@ -259,7 +260,7 @@ func TestLeaseOfALimitedTokenSurvivesRotationsAndARestart(t *testing.T) {
 			}
 			c.server.SetTokens(tokens...)
 		}
-		sleep(3 * testTTL)
+		synctest.Sleep(3 * testTTL)
 		c.unlock(lease)
 	})
 }

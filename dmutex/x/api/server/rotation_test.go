@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -51,18 +52,18 @@ func TestChangedTokenFileCostsNoLeaseAndNoPlace(t *testing.T) {
 				caller := c.caller("n01", client.Config{TokenFile: file})
 				holder := c.lockWith(caller, "x")
 				first := inBackground(func() *client.Lease { return c.lockWith(c.caller("n02", client.Config{TokenFile: file}), "x") })
-				sleep(time.Second)
+				synctest.Sleep(time.Second)
 				second := inBackground(func() *client.Lease { return c.lockWith(c.caller("n03", client.Config{}), "x") })
 				_, stopWatching := follow(t, caller)
 				defer stopWatching()
 				for _, text := range contents {
 					writeFile(t, file, text)
-					sleep(3 * testTTL)
+					synctest.Sleep(3 * testTTL)
 				}
 				if err := holder.Unlock(t.Context()); err != nil {
 					t.Errorf("the holder: %v", err)
 				}
-				if sleep(time.Second); c.nodes.Node("n03").Status().Waiting == 0 {
+				if synctest.Sleep(time.Second); c.nodes.Node("n03").Status().Waiting == 0 {
 					t.Error("the second waiter has overtaken the first")
 				}
 				for _, waiter := range []<-chan *client.Lease{first, second} {
@@ -84,7 +85,7 @@ func TestTokensThatNeverWorkedDoNotDisplaceOneThatDid(t *testing.T) {
 		start := c.stopAgent("n01")
 		for i := range 10 {
 			writeFile(t, file, fmt.Sprint(nextToken, i))
-			sleep(time.Second)
+			synctest.Sleep(time.Second)
 			_, _ = caller.Status(t.Context())
 		}
 		start()

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
@@ -63,8 +64,8 @@ func (s *script) play(line string) {
 	}
 	action := map[string]func(){
 		"&":        func() { secret := s.secret; s.background.Go(func() { s.request(rest, secret, want) }) },
-		"sleep":    func() { sleep(ms) },
-		"ends":     func() { sleep(ms - 1); s.wantHeld(true, line); sleep(1); s.wantHeld(false, line) },
+		"sleep":    func() { synctest.Sleep(ms) },
+		"ends":     func() { synctest.Sleep(ms - 1); s.wantHeld(true, line); synctest.Sleep(1); s.wantHeld(false, line) },
 		"free":     func() { s.wantHeld(false, line) },
 		"slow":     func() { s.delays.Store(strings.Fields(rest)[0], ms) },
 		"stall":    func() { s.stalled.Add(int64(ms)) },
@@ -85,9 +86,9 @@ func (s *script) play(line string) {
 	if action == nil {
 		action = func() { s.secret = cmp.Or(s.request(step, s.secret, want), s.secret) }
 	}
-	sleep(0)
+	synctest.Sleep(0)
 	action()
-	sleep(0)
+	synctest.Sleep(0)
 }
 
 // crashOthers crashes the other members, and starts them again at once.

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
@@ -42,7 +43,7 @@ func (c *cluster) grab(token, prefix string, n int, request string) (served int)
 			}
 		}()
 	}
-	sleep(50 * time.Millisecond)
+	synctest.Sleep(50 * time.Millisecond)
 	for served = n; len(refusals) > 0; served-- {
 		if text := <-refusals; !strings.Contains(text, `"overloaded"`) || !strings.Contains(text, `prefix \"`+prefix+`\" have used up their share`) {
 			c.t.Fatalf("the refusal does not name the share: %s", text)
@@ -91,7 +92,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
-				sleep(0)
+				synctest.Sleep(0)
 				c.server.cfg.MaxLeases = test.leases
 				c.server.cfg.MaxConns = func() int { return test.conns }
 				c.server.SetTokens(testToken, adminOf("a"), adminOf("b"), adminOf("c"), adminOf("d"), tokensOf("a", "second")[1])
@@ -107,7 +108,7 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 				}
 				c.useEverything(adminOf("d"), "d1")
 				c.useEverything(testToken, "e")
-				sleep(time.Minute)
+				synctest.Sleep(time.Minute)
 				wantEmptyPools(t, c.server.pools)
 			})
 		})
@@ -130,7 +131,7 @@ func TestIdleConnectionsOfAPrefixAreLimited(t *testing.T) {
 		c.server.SetTokens(adminOf("a"))
 		dial := func() (net.Conn, error) { return c.dial(t.Context(), "", "") }
 		open := occupy(t, dial, 20, "GET /v1/status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+adminOf("a")+"\r\n\r\n")
-		if sleep(time.Second); open.Load() != 6 {
+		if synctest.Sleep(time.Second); open.Load() != 6 {
 			t.Errorf("%d of 12 connections remain open, want 6", open.Load())
 		}
 	})
@@ -140,7 +141,7 @@ func TestIdleConnectionsOfAPrefixAreLimited(t *testing.T) {
 func TestPrefixCannotUseUpTheInspectionsAtTheMembers(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		c.server.SetTokens(testToken, adminOf("a"))
-		sleep(2 * testTTL)
+		synctest.Sleep(2 * testTTL)
 		c.grab(adminOf("a"), "a", 200, get("/v1/locks/PREFIXNNNN"))
 		for range 5 {
 			began := time.Now()
@@ -148,9 +149,9 @@ func TestPrefixCannotUseUpTheInspectionsAtTheMembers(t *testing.T) {
 			if err != nil || cluster.NoQuorum || time.Since(began) > 100*time.Millisecond {
 				t.Errorf("another caller got %v after %v; silent: %v", err, time.Since(began), cluster.Silent)
 			}
-			sleep(time.Second / 2)
+			synctest.Sleep(time.Second / 2)
 		}
-		sleep(time.Minute)
+		synctest.Sleep(time.Minute)
 		wantEmptyPools(t, c.server.pools)
 	})
 }
@@ -174,7 +175,7 @@ func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
 			t.Errorf("%d leases wait for an exit, want 4", got)
 		}
 		c.processes.kill(callerPID)
-		sleep(recheckInterval)
+		synctest.Sleep(recheckInterval)
 		wantNothingLeft(t, c.server)
 		wantEmptyPools(t, c.server.pools)
 	})
@@ -186,7 +187,7 @@ func TestSharesSurviveARestart(t *testing.T) {
 		c.restart()
 		c.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{}"))
 		c.restart()
-		sleep(0)
+		synctest.Sleep(0)
 		c.server.cfg.MaxLeases = 32
 		if got := c.grab(adminOf("a"), "a", 10, post("PREFIXxNNNN/acquire", "{}")); got != 6 {
 			t.Errorf("the prefix got %d more leases, want 6", got)
@@ -197,7 +198,7 @@ func TestSharesSurviveARestart(t *testing.T) {
 func TestStatusPagesOfAPrefixDoNotWaitForEachOther(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		c.server.SetTokens(adminOf("a"))
-		sleep(2 * testTTL)
+		synctest.Sleep(2 * testTTL)
 		began := time.Now()
 		for range 30 {
 			if code, text := c.send(adminOf("a"), "GET /v1/cluster?cached", ""); code != 200 {

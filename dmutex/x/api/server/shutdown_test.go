@@ -67,7 +67,7 @@ func TestSuccessorInAnotherPIDNamespaceDoesNotTakeTheCommandForDead(t *testing.T
 		c.processes.kill(callerPID, guardPID, groupPID)
 		c.processes.starts.Store(initPID, uint64(99))
 		c.start()
-		sleep(testTTL - time.Millisecond)
+		synctest.Sleep(testTTL - time.Millisecond)
 		c.wantHeld(true, "within the TTL")
 	})
 }
@@ -89,7 +89,7 @@ func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
 			}
 			c.want("503 closed", "y/acquire", "")
 			for range 10 {
-				sleep(time.Second)
+				synctest.Sleep(time.Second)
 				c.want("200", "x/renew", lease.body())
 			}
 			c.want("200", "x/release", lease.body())
@@ -124,7 +124,7 @@ func TestAgentThatCannotSaveItsLeasesDrains(t *testing.T) {
 			t.Error("the holder or the waiter was not notified")
 		}
 		for range 10 {
-			sleep(time.Second)
+			synctest.Sleep(time.Second)
 			c.want("200", "x/renew", lease.body())
 		}
 		c.want("200", "x/release", lease.body())

@@ -125,9 +125,9 @@ func TestCachedRequestsShareAnInspection(t *testing.T) {
 			}
 		}
 		wantInspections("/v1/cluster?cached", 1)
-		sleep(cacheTime - 1)
+		synctest.Sleep(cacheTime - 1)
 		wantInspections("/v1/cluster?cached", 1)
-		sleep(1)
+		synctest.Sleep(1)
 		wantInspections("/v1/cluster?cached", 2)
 		wantInspections("/v1/cluster", 7)
 		for i := range maxCached - 1 {

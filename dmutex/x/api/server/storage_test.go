@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -147,7 +148,7 @@ func TestAbandonedWriteOfTheClientNeverFollowsALaterOne(t *testing.T) {
 			c.wantValue("", context.DeadlineExceeded)(write(brief, client.Write{Data: []byte("step 2")}))
 			c.wantValue("step 3", nil)(write(t.Context(), client.Write{Data: []byte("step 3")}))
 			(<-held)()
-			sleep(time.Second)
+			synctest.Sleep(time.Second)
 			c.wantValue("step 3", nil)(caller.PeekValue(t.Context(), "x"))
 		})
 	}

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -105,12 +106,12 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 func TestValueExpires(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		written, err := c.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a"), TTL: time.Minute}, 0)
-		sleep(50 * time.Second)
+		synctest.Sleep(50 * time.Second)
 		// A failed comparison must keep the expiry.
 		if v, _ := c.client.SetValue(t.Context(), "x", swap("b", "c"), 0); err != nil || v.Expires.IsZero() || !v.Expires.Equal(written.Expires) {
 			t.Errorf("the value expires at %v, but the write returned %v and %v", v.Expires, written.Expires, err)
 		}
-		sleep(15 * time.Second)
+		synctest.Sleep(15 * time.Second)
 		c.wantValue("", nil)(c.client.Value(t.Context(), "x", 0))
 	})
 }
@@ -159,7 +160,7 @@ func TestValuesNeedStateDirectories(t *testing.T) {
 func TestValuesNeedAQuorum(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		c.nodes.Links().Isolate("n01")
-		sleep(testTTL)
+		synctest.Sleep(testTTL)
 		_, peekErr := c.client.PeekValue(t.Context(), "x")
 		_, writeErr := c.client.SetValue(t.Context(), "x", swap("", "a"), time.Second)
 		_, jobsErr := c.client.Jobs(t.Context(), "")
