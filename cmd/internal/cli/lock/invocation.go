@@ -119,9 +119,9 @@ func (r *invocation) runUntilStarted(ctx context.Context) error {
 // wait for wire.MaxJobWait.
 func (r *invocation) beginAgainDelay(retries int) time.Duration {
 	if r.opts.wait == nil {
-		return client.BeginAgainDelay(retries, wire.MaxJobWait)
+		return client.OverloadDelay(retries, wire.MaxJobWait)
 	}
-	return client.BeginAgainDelay(retries, r.waitLeft())
+	return client.OverloadDelay(retries, r.waitLeft())
 }
 
 // gaveUpBeforeStart returns the error for a lease that has ended unused, if the lock may not be

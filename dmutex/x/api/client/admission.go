@@ -24,6 +24,20 @@ const (
 	admittedPollTime = 500 * time.Millisecond
 )
 
+// MinOverloadDelay is the shortest result of [OverloadDelay].
+const MinOverloadDelay = 500 * time.Millisecond
+
+// maxOverloadDoublings limits how often [OverloadDelay] doubles.
+const maxOverloadDoublings = 3
+
+// OverloadDelay returns how long a caller waits before it repeats a call that an overload has
+// stopped. The delay doubles with each earlier retry, so that waiting callers do not prolong the
+// overload. It grows to at most half of waitLeft, which leaves time for the call.
+func OverloadDelay(retries int, waitLeft time.Duration) time.Duration {
+	delay := MinOverloadDelay << min(retries, maxOverloadDoublings)
+	return max(MinOverloadDelay, min(delay, waitLeft/2))
+}
+
 // admitter applies package admission to the calls of a Client. It is safe for concurrent use.
 type admitter struct {
 	clock func() time.Duration

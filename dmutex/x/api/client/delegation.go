@@ -117,6 +117,7 @@ func (d Delegation) call(
 ) (status.Value, error) {
 	began := time.Now()
 	var down time.Duration // How long the agent has been unreachable. Time in its queue does not count.
+	var refusals int
 	for {
 		v, err := d.send(ctx, c, method, sequence, body)
 		if unreachable, ok := errors.AsType[*UnreachableError](err); ok {
@@ -129,7 +130,8 @@ func (d Delegation) call(
 		}
 		pause := retryPause
 		if status.CodeOf(err) == status.CodeOverloaded {
-			pause = overloadedPause
+			pause = OverloadDelay(refusals, delegatedPatience-time.Since(began))
+			refusals++
 		}
 		if !async.Sleep(ctx, pause) {
 			return v, context.Cause(ctx)

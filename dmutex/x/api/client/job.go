@@ -21,12 +21,6 @@ const ResultPatience = 10 * time.Minute
 // recording the result of a job, and releasing the lock.
 const CleanupTime = 1250 * time.Millisecond
 
-// MinBeginAgainDelay is the shortest result of [BeginAgainDelay].
-const MinBeginAgainDelay = 500 * time.Millisecond
-
-// maxBeginAgainDoublings limits how often [BeginAgainDelay] doubles.
-const maxBeginAgainDoublings = 3
-
 // recordPollTime is the time between two reads of a job's record during a delay.
 const recordPollTime = 5 * time.Second
 
@@ -51,7 +45,7 @@ func (l *Lease) BeginJob(ctx context.Context, request wire.BeginRequest) (respon
 }
 
 // MayBeginAgain reports whether a caller that has not started its job should acquire the lock again
-// after err, because only slowness has stopped it. The caller first waits for [BeginAgainDelay],
+// after err, because only slowness has stopped it. The caller first waits for [OverloadDelay],
 // and passes its lease in [wire.BeginRequest.Unused].
 func MayBeginAgain(err error) bool {
 	if errors.Is(err, ErrLoadBalancer) {
@@ -66,14 +60,6 @@ func MayBeginAgain(err error) bool {
 	default:
 		return errors.Is(err, status.CodeLost) || errors.Is(err, status.CodeOverloaded)
 	}
-}
-
-// BeginAgainDelay returns how long a caller waits before it acquires the lock of a job again. The
-// delay doubles with each retry, so that waiting callers do not prolong an overload. It grows to at
-// most half of waitLeft, which leaves time to acquire the lock.
-func BeginAgainDelay(retries int, waitLeft time.Duration) time.Duration {
-	delay := MinBeginAgainDelay << min(retries, maxBeginAgainDoublings)
-	return max(MinBeginAgainDelay, min(delay, waitLeft/2))
 }
 
 // AwaitRetry blocks for the delay of a deferred caller, and reports whether ctx is still active. It

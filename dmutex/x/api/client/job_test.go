@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestPauseBeforeAJobDoublesWithinTheWait(t *testing.T) {
+func TestOverloadDelayDoublesWithinTheWait(t *testing.T) {
 	for _, test := range []struct {
 		earlier        int
 		waitLeft, want time.Duration
@@ -20,7 +20,7 @@ func TestPauseBeforeAJobDoublesWithinTheWait(t *testing.T) {
 		{100, 2 * time.Second, time.Second},
 		{100, 0, 500 * time.Millisecond},
 	} {
-		if got := BeginAgainDelay(test.earlier, test.waitLeft); got != test.want {
+		if got := OverloadDelay(test.earlier, test.waitLeft); got != test.want {
 			t.Errorf("after %d pauses, with %v left: got %v, want %v", test.earlier, test.waitLeft, got, test.want)
 		}
 	}

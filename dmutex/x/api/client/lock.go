@@ -30,8 +30,9 @@ const (
 	// maxWait is the longest wait that the agent accepts. Each acquire call restarts it.
 	maxWait = 24 * time.Hour
 
-	retryPause      = 50 * time.Millisecond
-	overloadedPause = 500 * time.Millisecond // Frequent retries would add to the agent's load.
+	retryPause = 50 * time.Millisecond
+	// rotatingPause follows a call whose credentials are being replaced.
+	rotatingPause = 500 * time.Millisecond
 	// unusablePause leaves the lock to other callers after this one could not keep its lease.
 	unusablePause = 10 * time.Second
 
@@ -128,6 +129,7 @@ type acquisition struct {
 
 	permit   *permit // It is set from the wait for admission until the response to that call.
 	accepted bool    // An agent has queued the request, so further calls need no admission.
+	refusals int     // The number of calls that an agent has refused as overloaded.
 
 	agent  agent // The agent that has the request, or zero if the next call must choose one.
 	pinned bool  // LockAll holds earlier locks at this agent, so the request must stay there.
@@ -488,8 +490,11 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 		a.beganAgain = true
 	case unusable && a.mayPause():
 		pause = unusablePause
-	case status.CodeOf(err) == status.CodeOverloaded, errors.Is(err, ErrRotating):
-		pause = overloadedPause
+	case status.CodeOf(err) == status.CodeOverloaded:
+		pause = OverloadDelay(a.refusals, a.remainingWait())
+		a.refusals++
+	case errors.Is(err, ErrRotating):
+		pause = rotatingPause
 	}
 	async.Sleep(ctx, pause)
 }

@@ -111,6 +111,25 @@ func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
 			8610 cancel
 			8610 A x/release {secret:s1} -> ok
 			8610 = stop`},
+		{"less and less often while the agent is overloaded", one, lock(Options{}), `
+			0 A x/acquire ... -> overloaded
+			0 OnRetry overloaded
+			500 A x/acquire ... -> overloaded
+			500 OnRetry overloaded
+			1500 A x/acquire ... -> overloaded
+			1500 OnRetry overloaded
+			3500-11500/4000 A x/acquire ... -> overloaded
+			3500-11500/4000 OnRetry overloaded
+			15500 A x/acquire ... -> forbidden
+			15500 = forbidden`},
+		{"but in time for MaxWait", one, lock(Options{MaxWait: 2500 * time.Millisecond}), `
+			0 A x/acquire ... -> overloaded
+			0 OnRetry overloaded
+			500 A x/acquire ... -> overloaded
+			500 OnRetry overloaded
+			1500-2500/500 A x/acquire ... -> overloaded
+			1500-2000/500 OnRetry overloaded
+			2500 = overloaded`},
 		{"until MaxWait", one, lock(Options{MaxWait: 2500 * time.Millisecond}), `
 			0-2500/50 A dial -> refused
 			0-2450/50 OnRetry ...
