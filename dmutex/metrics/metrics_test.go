@@ -70,8 +70,8 @@ func TestEachKindIsCounted(t *testing.T) {
 				"dmutex_acquired_leases_total{shared}":    2,
 				"dmutex_acquired_leases_total{slot}":      3,
 				"dmutex_acquisitions_total{acquired}":     6,
-				"dmutex_acquisitions_total{busy}":         0,
-				"dmutex_acquisitions_total{canceled}":     1,
+				"dmutex_acquisitions_total{busy}":         1,
+				"dmutex_acquisitions_total{canceled}":     0,
 				"dmutex_lease_seconds_count":              0,
 				"dmutex_leases":                           6,
 				"dmutex_watches":                          1,
@@ -79,6 +79,34 @@ func TestEachKindIsCounted(t *testing.T) {
 			break
 		}
 	})
+}
+
+func TestTimeoutCountsUnderItsCause(t *testing.T) {
+	for name, test := range map[string]struct {
+		cause    error
+		isolated bool
+		want     string
+	}{
+		"timeout behind a holder":  {context.DeadlineExceeded, false, "busy"},
+		"timeout without a quorum": {context.DeadlineExceeded, true, "no_quorum"},
+		"cancellation":             {context.Canceled, false, "canceled"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, collectors := startCluster(t)
+				lock(t, c.Node("n01"))
+				if test.isolated {
+					c.Isolate("n02")
+				}
+				ctx, cancel := context.WithCancelCause(t.Context()) // An agent ends its waits in this way.
+				time.AfterFunc(5*time.Second, func() { cancel(test.cause) })
+				if _, err := c.Node("n02").Mutex("x").Lock(ctx); !errors.Is(err, test.cause) {
+					t.Fatalf("got %v, want %v", err, test.cause)
+				}
+				read(t, collectors[1]).want(t, map[string]float64{"dmutex_acquisitions_total{" + test.want + "}": 1})
+			})
+		})
+	}
 }
 
 func TestCallsAndLeasesAreCounted(t *testing.T) {
@@ -131,8 +159,8 @@ func TestCallsAndLeasesAreCounted(t *testing.T) {
 		})
 		read(t, collectors[1]).want(t, map[string]float64{
 			"dmutex_acquisitions_total{acquired}": 0,
-			"dmutex_acquisitions_total{busy}":     1,
-			"dmutex_acquisitions_total{canceled}": 1,
+			"dmutex_acquisitions_total{busy}":     2,
+			"dmutex_acquisitions_total{canceled}": 0,
 			"dmutex_acquire_seconds_count":        0,
 			"dmutex_queued_requests":              0,
 			"dmutex_quorum_up":                    1,

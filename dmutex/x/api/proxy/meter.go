@@ -41,7 +41,8 @@ const (
 	Slot                       // the lease of a semaphore's slot
 )
 
-// Canceled is the failure of a call whose context ended. The core does not distinguish such calls.
+// Canceled is the failure of a call whose context was canceled and did not time out. The core does
+// not distinguish such calls.
 const Canceled node.FailureReason = "canceled"
 
 // Snapshot holds the counters and gauges of a node at one moment.
