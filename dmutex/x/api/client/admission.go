@@ -30,9 +30,10 @@ const MinOverloadDelay = 500 * time.Millisecond
 // maxOverloadDoublings limits how often [OverloadDelay] doubles.
 const maxOverloadDoublings = 3
 
-// OverloadDelay returns how long a caller waits before it repeats a call that an overload has
-// stopped. The delay doubles with each earlier retry, so that waiting callers do not prolong the
-// overload. It grows to at most half of waitLeft, which leaves time for the call.
+// OverloadDelay returns how long a caller waits before it retries a call that has failed because of
+// an overload. The delay doubles with each retry, up to 4 seconds, so that retries do not prolong
+// the overload. It is limited to half of waitLeft, which leaves time for the call, but is never
+// shorter than [MinOverloadDelay].
 func OverloadDelay(retries int, waitLeft time.Duration) time.Duration {
 	delay := MinOverloadDelay << min(retries, maxOverloadDoublings)
 	return max(MinOverloadDelay, min(delay, waitLeft/2))

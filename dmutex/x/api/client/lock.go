@@ -31,7 +31,7 @@ const (
 	maxWait = 24 * time.Hour
 
 	retryPause = 50 * time.Millisecond
-	// rotatingPause follows a call whose credentials are being replaced.
+	// rotatingPause is the delay before a retry after [ErrRotating].
 	rotatingPause = 500 * time.Millisecond
 	// unusablePause leaves the lock to other callers after this one could not keep its lease.
 	unusablePause = 10 * time.Second

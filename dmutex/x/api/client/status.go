@@ -68,13 +68,12 @@ func (c *Client) InspectLock(ctx context.Context, name string) (status.Lock, err
 // from ending a lease. If ctx ends between two calls, RepeatWhileBusy returns the last result.
 func RepeatWhileBusy(ctx context.Context, inspect func() (status.Lock, error)) (status.Lock, error) {
 	const maxRetries = 3
-	const firstPause = 500 * time.Millisecond
 	for retries := 0; ; retries++ {
 		lock, err := inspect()
 		if status.CodeOf(err) != status.CodeOverloaded || retries == maxRetries {
 			return lock, err
 		}
-		if !async.Sleep(ctx, firstPause<<retries) {
+		if !async.Sleep(ctx, OverloadDelay(retries, maxWait)) {
 			return lock, err
 		}
 	}
