@@ -114,7 +114,10 @@ export function stateText(m) {
   if (m.disk_error) return word + ", cannot write to its disk";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
-  if (["starting", "joining"].includes(m.state) && m.startup_wait_ms) return `${word}, ready in ${timeLeft(m.startup_wait_ms)}`;
+  if (["starting", "joining"].includes(m.state) && m.startup_wait_ms) {
+    // Before "dmutex init", the end of the wait does not make a member ready.
+    return `${word}, startup wait ends in ${timeLeft(m.startup_wait_ms)}`;
+  }
   return word;
 }
 
