@@ -129,7 +129,7 @@ type acquisition struct {
 
 	permit   *permit // It is set from the wait for admission until the response to that call.
 	accepted bool    // An agent has queued the request, so further calls need no admission.
-	refusals int     // The number of calls that an agent has refused as overloaded.
+	refusals int     // The number of rounds in which all agents have refused the request as overloaded.
 
 	agent  agent // The agent that has the request, or zero if the next call must choose one.
 	pinned bool  // LockAll holds earlier locks at this agent, so the request must stay there.
@@ -491,12 +491,22 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 	case unusable && a.mayPause():
 		pause = unusablePause
 	case status.CodeOf(err) == status.CodeOverloaded:
-		pause = OverloadDelay(a.refusals, a.remainingWait())
-		a.refusals++
+		pause = a.nextOverloadDelay()
 	case errors.Is(err, ErrRotating):
 		pause = rotatingPause
 	}
 	async.Sleep(ctx, pause)
+}
+
+// nextOverloadDelay returns the delay after an agent has refused the request as overloaded. The
+// delay does not grow if an agent may have queued the request, which would then lose its place.
+func (a *acquisition) nextOverloadDelay() time.Duration {
+	mayHaveQueued := func(f attempt) bool { return status.CodeOf(f.err) != status.CodeOverloaded }
+	if a.accepted || slices.ContainsFunc(a.failed, mayHaveQueued) {
+		return MinOverloadDelay
+	}
+	a.refusals++
+	return OverloadDelay(a.refusals-1, a.remainingWait())
 }
 
 // withdraw removes the request from the queue. If that fails, the agent drops the request soon,

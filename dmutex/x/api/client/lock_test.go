@@ -130,6 +130,26 @@ func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
 			1500-2500/500 A x/acquire ... -> overloaded
 			1500-2000/500 OnRetry overloaded
 			2500 = overloaded`},
+		{"often enough to keep its place in the queue", one, lock(Options{}), `
+			0-500/500 A x/acquire ... -> overloaded
+			0-500/500 OnRetry overloaded
+			1500 A x/acquire ... -> after 2000 waiting
+			3500 OnWaiting
+			3500-4500/500 A x/acquire ... -> overloaded
+			3500-4500/500 OnRetry overloaded
+			5000 A x/acquire ... -> forbidden
+			5000 = forbidden`},
+		{"also at an agent that restarts while another is overloaded", two, lock(Options{}), `
+			0 A x/acquire ...s1,poll_ms:2000} -> closed
+			0 B x/acquire ... -> overloaded
+			0 OnRetry closed
+			50-1050/500 A dial -> refused
+			50-1050/500 B x/acquire ... -> overloaded
+			50-1050/500 A dial -> refused
+			50-1050/500 A dial -> refused
+			50-1050/500 OnRetry overloaded
+			1550 A x/acquire ...s1,poll_ms:2000} -> forbidden
+			1550 = forbidden`},
 		{"until MaxWait", one, lock(Options{MaxWait: 2500 * time.Millisecond}), `
 			0-2500/50 A dial -> refused
 			0-2450/50 OnRetry ...
