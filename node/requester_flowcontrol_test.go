@@ -105,6 +105,30 @@ func TestR55_BurstOfWaitersFillsOnlyTheWindowOfASpareMember(t *testing.T) {
 	}
 }
 
+// A waiter's Request to its quorum is not counted. If its answer made permanent room, each such
+// Request would add one to the Requests in flight, for as long as held locks wait for the member.
+func TestR55_AnswerToAnUncountedRequestDoesNotEnlargeTheWindow(t *testing.T) {
+	for _, answer := range []MessageType{MsgGrant, MsgQueued} {
+		s, inFlight := holdMany(t, 3*minWindow, nil)
+		lock := "x"
+		var uncounted []Message
+		for call := CallID(1000); len(uncounted) == 0; call++ { // Find a lock whose quorum includes c.
+			lock += "x"
+			s.n.Lock(s.now, call, lock, CallOptions{})
+			uncounted = to(s.take(), "c", MsgRequest)
+		}
+		out := s.answer("c", Message{Type: answer, Lock: lock, ID: uncounted[0].ID, Number: 1, Owner: "y"})
+		var next []Message
+		for _, m := range append(inFlight, to(out, "c", MsgRequest)...) {
+			out = s.answer("c", Message{Type: MsgGrant, Lock: m.Lock, ID: m.ID, Number: 1})
+			next = append(next, to(out, "c", MsgRequest)...)
+		}
+		if len(next) != minWindow {
+			t.Errorf("one round trip after %v, %d Requests are in flight, want %d", answer, len(next), minWindow)
+		}
+	}
+}
+
 // When a silent member returns, the held locks and the waiters all have Requests for it.
 func TestR55_RoomInTheWindowGoesToHeldLocksBeforeWaiters(t *testing.T) {
 	const held = 3 * minWindow
