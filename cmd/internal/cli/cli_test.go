@@ -153,7 +153,7 @@ func TestGoodNamesAreNoUsageError(t *testing.T) {
 
 func TestAPIFlagWinsOverEnvironment(t *testing.T) {
 	t.Setenv("DMUTEX_API", "127.0.0.1:1")
-	if _, _, stderr := run(t, "lock", "a", "--try", "--api", "127.0.0.1:2", "--", "go"); !strings.Contains(stderr, "127.0.0.1:2") {
+	if _, _, stderr := run(t, "lock", "a", "--try", "--api", "127.0.0.1:2", "--", os.Args[0]); !strings.Contains(stderr, "127.0.0.1:2") {
 		t.Errorf("asked at %q, want the address of the flag", stderr)
 	}
 }
