@@ -116,7 +116,8 @@ func (m *Monitor) TLSRefused(e mtls.Error, peer string, addr net.Addr, inbound b
 		fields.Err = &e
 		m.conditions.observe(peer, problem.New(code, "", peer), 0, fields)
 	case e.Reason == mtls.ReasonByPeer: // A member that is stopping also refuses connections.
-		m.DialFailed(peer, &e, restartTime)
+		fields.Addr = m.addresses(peer)
+		m.conditions.observe(peer, connectFailed(peer, &e), restartTime, fields)
 	default:
 		m.DialFailed(peer, &e, 0)
 	}
@@ -135,9 +136,13 @@ func (m *Monitor) HandshakeMismatch(e transport.MismatchError) {
 // DialFailed records why a connection to a member has failed. The status shows the cause while the
 // member is missing, and the log once the failures have continued for delay.
 func (m *Monitor) DialFailed(name string, cause error, delay time.Duration) {
-	f := problem.New(problem.ConnectFailed, Reportable(cause.Error()), name)
+	f := connectFailed(name, cause)
 	m.dialFailures.put(name, f, quietPeriod)
 	m.conditions.observe(name, f, delay, status.Event{Node: name, Addr: m.addresses(name)})
+}
+
+func connectFailed(name string, cause error) problem.Finding {
+	return problem.New(problem.ConnectFailed, Reportable(cause.Error()), name)
 }
 
 // onPort names the port of silent members, because a firewall that drops packets looks like a dead
@@ -160,6 +165,10 @@ func (m *Monitor) onPort(names ...string) string {
 func (m *Monitor) whyUnconnected(name string) string {
 	if f, failed := m.dialFailures.all()[name]; failed {
 		return f.Fact
+	}
+	// Only the latest attempt counts, because a member that dies also closes its connections.
+	if reason := m.subject.Network.Refusal(name); reason == mtls.ReasonByPeer {
+		return string(reason) + ": see the log of that node"
 	}
 	if addr := m.addresses(name); addr != "" {
 		if _, err := m.subject.Network.LookupFailure(addr); err != nil {

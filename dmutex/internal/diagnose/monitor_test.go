@@ -265,6 +265,22 @@ func TestBriefRefusalsAreNotLogged(t *testing.T) {
 	})
 }
 
+// A member that is killed during a handshake closes that connection, and then does not answer.
+func TestStatusForgetsARefusalAfterAnUnansweredAttempt(t *testing.T) {
+	withFakeMember(t, func(r *fakeMember) {
+		warns := func() bool {
+			return slices.ContainsFunc(r.Problems(), func(p status.Problem) bool { return p.Code == problem.ConnectFailed })
+		}
+		if r.pass(time.Second, refuse(mtls.ReasonByPeer)); !warns() {
+			t.Errorf("got %q, want the refusal", r.Problems())
+		}
+		r.refusal = ""
+		if r.pass(time.Second); warns() {
+			t.Errorf("got %q, want no refusal", r.Problems())
+		}
+	})
+}
+
 // The leases that share one warning may all be lost, so the end of that warning claims no renewal.
 func TestLostLeasesAreNotReportedAsRenewed(t *testing.T) {
 	withFakeMember(t, func(r *fakeMember) {
