@@ -55,8 +55,11 @@ func TestNoRequestWithTooManyLinesReachesAHandler(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		dial := serveLimited(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			authenticateConn(w, r, "")
-			if len(r.Header) > maxHeaderLines {
-				t.Errorf("a request has %d keys", len(r.Header))
+			if _, err := io.ReadAll(r.Body); err != nil {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+			if keys := len(r.Header) + len(r.Trailer); keys > maxHeaderLines {
+				t.Errorf("a request has %d keys", keys)
 			}
 		}), secure)
 		for name, test := range map[string]struct {
@@ -67,10 +70,10 @@ func TestNoRequestWithTooManyLinesReachesAHandler(t *testing.T) {
 			"one more":          {head + headerLines(maxHeaderLines-1) + "\r\n", 431},
 			"no end":            {head + many, 431},
 			"continuations":     {head + strings.Repeat("a:\n \n", maxHeaderLines) + "\r\n", 431},
-			"behind a request":  {head + "\r\n" + head + many + "\r\n", 431},
+			"behind a request":  {head + "\r\n" + head + many + "\r\n", 200},
 			"many requests":     {strings.Repeat(head+"\r\n", maxHeaderLines), 200},
 			"a line of 16 KiB":  {head + "a: " + strings.Repeat("a", 16<<10) + "\r\n\r\n", 431},
-			"in a chunked body": {head + "Transfer-Encoding: chunked\r\n\r\n0\r\n" + many + "\r\n", 431},
+			"in a chunked body": {head + "Transfer-Encoding: chunked\r\n\r\n0\r\n" + many + "\r\n", 400},
 		} {
 			conn, err := dial()
 			if err != nil {

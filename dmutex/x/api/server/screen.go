@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -147,6 +148,9 @@ func (in *screenedInput) fill() error {
 func (in *screenedInput) Read(p []byte) (n int, err error) {
 	if in.offset == len(in.data) {
 		err = in.fill()
+	}
+	if bytes.Count(in.data, []byte("\n")) > maxHeaderLines { // http.ReadRequest has no such limit.
+		return 0, io.ErrShortBuffer
 	}
 	n = copy(p, in.data[in.offset:])
 	in.offset += n
