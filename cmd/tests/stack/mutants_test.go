@@ -71,7 +71,7 @@ func mutants() []mutant {
 		{"Close releases the locks that it abandons", "dmutex/loop_close.go", "l.haltFor(haltAbandoned)", "l.core.Shutdown(l.now)\n\tl.flush()\n\tl.haltFor(haltAbandoned)"},
 		{"Close does not wait for the holders", "dmutex/loop_close.go", "if !l.survives(lease) {\n\t\t\treturn false", "if l.survives(lease) && false {\n\t\t\treturn false"},
 		{"Close releases the locks at an agent", "dmutex/remotelease.go", "l.held.Abandon()", "go l.held.Unlock(context.Background())"},
-		{"every call is admitted", "dmutex/internal/admission/controller.go", "return c.admitted < max(minLimit, int(c.limit)-c.operations)", "return true"},
+		{"every call is admitted", "dmutex/internal/admission/controller.go", "case c.inFlight() < max(1, c.window.size()-c.operations),", "case true,"},
 		{"any lease clears /leaderz", api + "table.go", "if t.exclusive[l.name] == l {", "if true {"},
 	}
 }

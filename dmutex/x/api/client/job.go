@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -134,7 +135,7 @@ func (l *Lease) callJob(ctx context.Context, call string, body, result any) erro
 // Job returns the state and the latest runs of the named job, or the zero Job if the job has no
 // record. It acquires no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
-	list, err := read[wire.JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name))
+	list, err := read[wire.JobList](ctx, c, c.admitter, admission.Single, "/v1/jobs?name="+url.QueryEscape(name))
 	if err != nil || len(list.Jobs) == 0 {
 		return status.Job{}, err
 	}
@@ -144,7 +145,7 @@ func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
 // Jobs lists the state and the latest run of the first 10,000 jobs whose names begin with prefix.
 // It acquires no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Jobs(ctx context.Context, prefix string) (wire.JobList, error) {
-	return call[wire.JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
+	return read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix))
 }
 
 // ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -51,12 +52,12 @@ func (c *Client) Inspect(ctx context.Context, q Query) (status.Cluster, error) {
 	if q.Limit != 0 {
 		query.Set("limit", strconv.Itoa(q.Limit))
 	}
-	return call[status.Cluster](ctx, c, "/v1/cluster?"+query.Encode(), nil)
+	return read[status.Cluster](ctx, c, c.queries, admission.List, "/v1/cluster?"+query.Encode())
 }
 
 // InspectLock is like [Client.Inspect], but reports only one lock. The lock need not be in use.
 func (c *Client) InspectLock(ctx context.Context, name string) (status.Lock, error) {
-	lock, err := call[status.Lock](ctx, c, lockPath(name), nil)
+	lock, err := read[status.Lock](ctx, c, c.queries, admission.Single, lockPath(name))
 	if err := checkName(c.addr(), name, lock.Name); err != nil {
 		return status.Lock{}, err
 	}

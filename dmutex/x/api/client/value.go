@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
@@ -41,7 +42,7 @@ func (w *Write) request() *wire.WriteRequest {
 //
 // PeekValue blocks and fails like [Client.Status].
 func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, error) {
-	response, err := read[wire.ValueResponse](ctx, c, lockPath(name)+"/value")
+	response, err := read[wire.ValueResponse](ctx, c, c.admitter, admission.Single, lockPath(name)+"/value")
 	if err := checkName(c.addr(), name, response.Lock); err != nil {
 		return status.Value{}, err
 	}
@@ -54,7 +55,7 @@ func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, erro
 // fails like [Client.PeekValue].
 func (c *Client) ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error) {
 	query := url.Values{"prefix": {prefix}, "after": {after}, "limit": {"10000"}}
-	return call[wire.ValueList](ctx, c, "/v1/values?"+query.Encode(), nil)
+	return read[wire.ValueList](ctx, c, c.queries, admission.List, "/v1/values?"+query.Encode())
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
@@ -139,6 +140,8 @@ func (l *Lease) callStorage(ctx context.Context, method, call string, body, resu
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+	l.client.admitter.addOperations(1)
+	defer l.client.admitter.addOperations(-1)
 	l.sequence++
 	request.Header.Set(wire.SecretHeader, l.secret)
 	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))

@@ -1,0 +1,103 @@
+package admission
+
+import (
+	"cmp"
+	"time"
+)
+
+const (
+	// maxRoundTrip is the longest answer that may be attributed to the length of the route.
+	maxRoundTrip = time.Second
+	// firstRoundTrip is assumed until the first answer has arrived.
+	firstRoundTrip = 400 * time.Millisecond
+	// jitterTime is how much jitter may delay an answer.
+	jitterTime = 100 * time.Millisecond
+	// retransmissionTime is how much one lost packet may delay an answer.
+	retransmissionTime = 250 * time.Millisecond
+	// maxDelay is more than jitter and one lost packet explain.
+	maxDelay = time.Second / 3
+	// maxSilence exceeds the delay of two retransmissions of one packet.
+	maxSilence = 750 * time.Millisecond
+	// standingTime is how long all answers must be delayed to show a queue.
+	standingTime = 100 * time.Millisecond
+	// A queue delays the answers in many small steps, whereas a lost packet or a longer route adds one
+	// large step. Each answer therefore adds at most maxStep to the rise that shows a growing queue.
+	maxStep = 50 * time.Millisecond
+	maxRise = 150 * time.Millisecond
+)
+
+// route is what the times of the answers reveal about the way to the members.
+type route struct {
+	roundTrip time.Duration    // The time of an answer that meets no queue, or zero if it is unknown.
+	fastest   [2]time.Duration // The shortest answers of the current period, and of the previous one.
+	latest    time.Duration    // The time that the latest answer has taken.
+	rise      time.Duration    // How much longer the answers have become in small steps.
+
+	queued     streak        // The answers that were delayed noticeably.
+	late       streak        // The answers that were delayed by more than queueTime.
+	clogged    streak        // The answers that were delayed by more than maxDelay.
+	silentFrom time.Duration // Since when calls have been waiting for any answer, or zero.
+}
+
+// streak is a series of consecutive answers with one property.
+type streak struct{ first, last time.Duration }
+
+func (s *streak) add(hasProperty bool, now time.Duration) {
+	if hasProperty {
+		*s = streak{cmp.Or(s.first, now), now}
+	} else {
+		*s = streak{}
+	}
+}
+
+func (s *streak) length() time.Duration { return s.last - s.first }
+
+func (s *streak) stands() bool { return s.length() > standingTime }
+
+// add records the time that the answer to a call has taken.
+func (r *route) add(call *Call, took, now time.Duration) {
+	r.roundTrip = min(took, cmp.Or(r.roundTrip, maxRoundTrip))
+	r.fastest[0] = min(took, cmp.Or(r.fastest[0], took))
+	r.rise = max(0, r.rise+min(took-cmp.Or(r.latest, took), maxStep))
+	r.latest = took
+	delay := took - r.roundTrip
+	r.queued.add(delay > call.slack(r.roundTrip)/4, now)
+	r.late.add(delay > queueTime, now)
+	r.clogged.add(delay > maxDelay, now)
+}
+
+// isClear reports whether the latest answer has met no queue.
+func (r *route) isClear() bool { return r.queued == streak{} }
+
+// isClogged reports whether a queue is growing, or is too long already.
+func (r *route) isClogged() bool { return r.rise > maxRise || r.clogged.stands() }
+
+// silence returns for how long calls have been waiting for any answer.
+func (r *route) silence(now time.Duration) time.Duration { return now - cmp.Or(r.silentFrom, now) }
+
+// isSilent reports whether the calls have had no answer for longer than loss explains.
+func (r *route) isSilent(now time.Duration) bool { return r.silence(now) > r.roundTrip+maxSilence }
+
+// isPrompt reports whether no answer is later than one lost packet explains, and none shows the
+// beginning of a queue.
+func (r *route) isPrompt(now time.Duration) bool {
+	due := cmp.Or(r.roundTrip, firstRoundTrip) + retransmissionTime
+	if r.rise > maxRise/2 {
+		due = r.roundTrip + jitterTime
+	}
+	return max(r.latest, r.silence(now)) <= due
+}
+
+// relearn attributes the delay that all recent answers have had to the length of the route.
+func (r *route) relearn() {
+	fastest := min(r.fastest[0], cmp.Or(r.fastest[1], r.fastest[0]))
+	r.roundTrip = max(r.roundTrip, min(fastest, maxRoundTrip))
+}
+
+// forgetQueues discards the signs of queues.
+func (r *route) forgetQueues() {
+	r.rise = 0
+	r.queued = streak{}
+	r.late = streak{}
+	r.clogged = streak{}
+}
