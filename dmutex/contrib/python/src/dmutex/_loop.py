@@ -264,6 +264,7 @@ class Loop:
         self.tasks: dict[Task, Coroutine[Any, Any, None]] = {}
         self.offloaded: dict[object, _Offloaded] = {}
         self.sentinels: dict[object, Task] = {}  # For each agent, the waiter that watches it.
+        self.admissions: dict[object, Any] = {}  # The Admission of each agent.
         self.exiting: object = None  # The thread that runs the exit handlers, if others still run.
         self._mailbox = Mailbox()
         self.sockets: set[_socket.socket] = {self._mailbox.reader, self._mailbox.writer}

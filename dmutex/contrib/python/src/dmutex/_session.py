@@ -16,6 +16,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+from ._admission import Admission
 from ._agents import (
     LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, check_name, lock_path,
     needs_watching,
@@ -31,6 +32,7 @@ from ._waiting import (
 
 CALL_TIMEOUT = 1.0  # The lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
+TRY_ADMISSION = 3.0  # How long a caller that does not wait for the lock waits for admission.
 RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
 RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
 CLEANUP_TIME = 1.25  # How long a call waits for an unavailable agent after an interrupt.
@@ -98,6 +100,7 @@ class Session(Task):
         self._requested_at = 0.0  # When the latest acquire call was sent.
         self._request = ""  # The secret of the request, while an agent may have it.
         self._waits_at: Agent | None = None
+        self._queued_at: Agent | None = None  # The agent that has accepted the request.
         self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
         self._held_until = 0.0  # The time of the latest attempt to renew, plus the TTL.
         self._failure: object = "the agent could not extend it, or the interpreter was paused"
@@ -284,6 +287,9 @@ class Session(Task):
         """
         self.urgent = False
         agent = self.connection.agent
+        if not self._request or self._queued_at != agent:
+            self._trusts_agent = True
+            return await self._request_when_admitted(agent)
         if self._trusts_agent and needs_watching(agent, several):
             self.loop.sentinels.setdefault(agent, self)
         if self._trusts_agent and self.loop.sentinels.get(agent) is not self:
@@ -295,13 +301,42 @@ class Session(Task):
         self._trusts_agent = True
         return await self._request_lock(SHORT_POLL, never)
 
-    async def _request_lock(self, poll: float, cancel: Callable[[], bool]) -> dict[str, Any]:
+    async def _request_when_admitted(self, agent: Agent) -> dict[str, Any]:
+        """Make the first call of a request at an agent, once that agent has room for it."""
+        admission = self.loop.admissions.setdefault(agent, Admission())
+        patience = self._timeout or TRY_ADMISSION
+        end = self.began + patience
+        if not await admission.enter(self, end - now(),
+                                     lambda: end - now() > min(patience / 2, CALL_TIMEOUT)):
+            self.raise_if_canceled()
+            responds = now() - self.agents.responded_at < POLL_TIMEOUT
+            raise UnavailableError(
+                f"the agent at {agent} has not answered the earlier calls of this process: "
+                "wait longer, or make fewer calls at a time", "overloaded" if responds else "timeout")
+        began = self.clock
+        answered = False
+        try:
+            response = await self._request_lock(SHORT_POLL, never, admission.is_crowded())
+            answered = not response.get("overloaded")
+            self._queued_at = agent
+            return response
+        except LockTimeoutError:
+            answered = True
+            raise
+        finally:
+            admission.leave(self, self.clock - began, patience, answered)
+
+    async def _request_lock(
+        self, poll: float, cancel: Callable[[], bool], until_queued: bool = False
+    ) -> dict[str, Any]:
         self.raise_if_canceled()
         self._request = self._request or secrets.token_hex(16)
         wait = min(self._wait_left(), MAX_WAIT)
         limit = min(poll + POLL_SLACK, wait + CALL_TIMEOUT) if self._timeout else POLL_TIMEOUT
         body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000),
                     poll_ms=int(poll * 1000))
+        if until_queued:
+            body["until_queued"] = True
         give_up = self.after(limit, lambda: self.is_ending() or cancel())
         self._requested_at = now()
         return await self._call("acquire", body, give_up)
