@@ -189,6 +189,26 @@ func TestJobAsksAgainUntilItHasStarted(t *testing.T) {
 	}
 }
 
+// A caller that the agent has refused has not tried the lock, and other hosts may fare no better.
+func TestJobWithTryOutlastsAnOverloadedAgent(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	var calls atomic.Int32
+	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	agent.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {} // A release cancels a renewal.
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/acquire") && calls.Add(1) <= 3 {
+			http.Error(w, `{"code":"overloaded","message":"too many calls"}`, http.StatusServiceUnavailable)
+			return
+		}
+		agent.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	p := launch(t, server.Listener.Addr().String(), "lock", "a", "--once", "ever", "--try", "--", "echo", "ran")
+	p.wantLine("ran")
+	p.want(0)
+}
+
 func TestJobFollowsTheTimeZoneOfItsCaller(t *testing.T) {
 	t.Parallel()
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)

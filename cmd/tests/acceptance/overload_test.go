@@ -168,9 +168,14 @@ func dialsOf(c *cluster, clients []*dmutex.Node) (dials []int) {
 
 // Cron starts all commands of a minute at once, here on 0.7 cores and with the default TTL.
 func TestBurstOfCommands(t *testing.T) {
+	t.Run("waiting", func(t *testing.T) { startBurstOfCommands(t, "") })
+	t.Run("trying", func(t *testing.T) { startBurstOfCommands(t, "--try") })
+}
+
+func startBurstOfCommands(t *testing.T, flag string) {
 	const commands = 500
 	c := startCluster(t, fleet.Config{Members: fleet.Names(3), TTL: 15 * time.Second})
-	const script = `read start; for i in $(seq $0); do "$@" "job-$i" --once ever -- echo ran & done; wait`
+	script := `read start; for i in $(seq $0); do "$@" "job-$i" --once ever ` + flag + ` -- echo ran & done; wait`
 	lock := c.On(c.Nodes()[0], "lock")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

@@ -2,9 +2,11 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -29,17 +31,27 @@ type crowdBackoff struct {
 	limit time.Duration                             // The longest time of all pauses.
 }
 
-// crowdBackoff returns a backoff that leaves half of --wait for the lock. With --try, it never
-// pauses.
+// crowdBackoff returns a backoff that leaves half of --wait for the lock.
 func (r *invocation) crowdBackoff() crowdBackoff {
 	b := crowdBackoff{sleep: async.Sleep, limit: maxCrowdWait}
-	switch {
-	case r.opts.try:
-		b.limit = 0
-	case r.opts.wait != nil:
+	if r.opts.wait != nil {
 		b.limit = min(b.limit, r.waitLeft()/2)
 	}
 	return b
+}
+
+// outlastsSlowness reports whether --try keeps asking an agent that is slow. Such a caller has not
+// tried the lock, and all hosts may be equally slow.
+func (r *invocation) outlastsSlowness() bool {
+	mustRun := r.opts.isJob() || r.isCrowded
+	return r.opts.try && mustRun && time.Since(r.firstTry) < maxCrowdWait
+}
+
+// outlastsLateMembers reports, after a pause, whether --try should ask again after err. On a crowded
+// machine, the agent may take its own delay for a failure of the members.
+func (r *invocation) outlastsLateMembers(ctx context.Context, err error) bool {
+	mayBeLate := r.isCrowded && errors.Is(err, status.CodeNoQuorum)
+	return mayBeLate && r.outlastsSlowness() && async.Sleep(ctx, time.Second+rand.N(time.Second))
 }
 
 // wait returns at once if delay, a recent wait for a processor, was short. Otherwise it pauses for

@@ -30,11 +30,13 @@ type invocation struct {
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
 	asked    time.Time            // When the lock was first requested.
+	firstTry time.Time            // When the first call was made, after any backoff.
 	job      wire.BeginRequest    // The latest begin request. Its Deferral and Unused carry over.
 
 	inputEnded <-chan struct{} // It is closed at the end of standard input, and nil with a command.
 
 	ttl         time.Duration // The TTL that the leases have or will have. It is zero while it is unknown.
+	isCrowded   bool          // This process had to wait for a processor when it began.
 	interrupted bool          // A signal has asked this process to exit.
 }
 
@@ -67,7 +69,10 @@ func run(ctx context.Context, opts *options, files stdio) error {
 		}
 		defer r.service.Close()
 	}
-	r.crowdBackoff().wait(ctx, time.Since(began)) // The steps above take a few milliseconds.
+	delay := time.Since(began) // The steps above take a few milliseconds.
+	r.isCrowded = delay >= crowdedDelay
+	r.crowdBackoff().wait(ctx, delay)
+	r.firstTry = time.Now()
 	return r.runUntilStarted(ctx)
 }
 
@@ -92,14 +97,14 @@ func (r *invocation) prepareWork() error {
 }
 
 // runUntilStarted acquires the locks until work has begun under them. After the end of --wait, or
-// with --try, it makes a second attempt, but no third.
+// with --try, it makes a second attempt, but no third unless it outlasts slowness.
 func (r *invocation) runUntilStarted(ctx context.Context) error {
 	for retries := 0; ; retries++ {
 		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
 			return err
 		}
-		if retries > 0 && r.waitIsOver() {
+		if retries > 0 && r.waitIsOver() && !r.outlastsSlowness() {
 			return gaveUpBeforeStart(err)
 		}
 		r.service.SetRole(systemd.Standby)

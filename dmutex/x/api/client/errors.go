@@ -122,6 +122,11 @@ func isTemporary(err error) bool {
 	return unreachable && !errors.Is(err, ErrTLS) && !errors.Is(err, ErrTooSlow)
 }
 
+// isSlowness reports whether an agent may be running, but has had no time for a call.
+func isSlowness(err error) bool {
+	return attempt{err: err}.timedOut() || status.CodeOf(err) == status.CodeOverloaded
+}
+
 // isAgentFault reports whether another agent may succeed with a call that has failed with err.
 func isAgentFault(err error) bool {
 	code := status.CodeOf(err)

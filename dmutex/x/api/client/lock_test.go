@@ -166,6 +166,15 @@ func TestLockRetriesWhileTheAgentIsUnavailable(t *testing.T) {
 		{"TryLock does not add to an overload", one, tryLock, `
 			0 A x/acquire ... -> overloaded
 			0 = overloaded`},
+		{"TryLock outlasts a slow agent for AgentWait", one, func(sc *scriptedClient) {
+			sc.finish(sc.TryLock(sc.ctx, "x", sc.observe(Options{AgentWait: 7 * time.Second})))
+		}, `
+			0 A x/acquire ...s1,poll_ms:2000} -> overloaded
+			0 OnRetry overloaded
+			500 A x/acquire ...s1,poll_ms:2000} -> silent
+			5500 OnRetry unreachable(A, 5s)
+			5550 A x/acquire ...s1,poll_ms:2000} -> silent
+			10550 = unreachable(A, 5s)`},
 		{"half a response is no response", one, tryLock, `
 			0 A x/acquire ... -> truncated
 			5000 = unreachable(A, 5s)`},
