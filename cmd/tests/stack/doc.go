@@ -9,7 +9,8 @@
 // several days. Each seed enables a random half of the faults and of the workloads, because a fault
 // that is always present hides others.
 //
-// Half of the seeds have a second run, in which load is the only fault; see overload_test.go.
+// Half of the seeds have a second run, in which load is the only fault; see overload_test.go and
+// lightload_test.go.
 //
 // To test a new feature, add an entry to one of these tables:
 //

@@ -24,7 +24,7 @@ import (
 // and slow disks set the capacity.
 
 const (
-	// hastyTime is the deadline of the calls of a flood.
+	// hastyTime is the longest deadline of the calls of a flood.
 	hastyTime = time.Second
 	// floodTime outlasts the time after which the status must report an overload.
 	floodTime = 10 * time.Second
@@ -79,18 +79,22 @@ type overload struct {
 
 	embedded *dmutex.Node     // A client node on the machine c2.
 	remote   []*dmutex.Locker // One Locker of Connect for each member, on its machine.
+	deadline time.Duration    // The deadline of the calls of the flood.
 	serial   atomic.Int64
 }
 
-// runOverload floods a healthy cluster with one kind of call, and then starts a burst of jobs.
+// runOverload offers a healthy cluster a light load on distant links. It then floods the cluster with
+// one kind of call, and starts a burst of jobs.
 func (sim *simulation) runOverload() {
 	d := sim.random("overload")
 	sim.settings.ttl = pick(d, ttl, 15*time.Second)
 	sim.withOverload(func(o *overload) {
+		o.serveLightLoad(sim.random("light load"))
 		bandwidth, diskLatency := 25_000+d.IntN(25_000), d.between(time.Millisecond, 100*time.Millisecond)
 		o.narrow(bandwidth, diskLatency)
 		way, kind, call := o.drawCall(d)
-		sim.notef("PHASE a flood of %s through %s", kind, way)
+		o.deadline = pick(sim.random("deadline"), hastyTime, hastyTime, 200*time.Millisecond, 50*time.Millisecond)
+		sim.notef("PHASE a flood of %s through %s, with a deadline of %v", kind, way, o.deadline)
 		o.flood(call, pick(d, 3, 5, 10), kind != "tries")
 		sim.notef("PHASE a burst of jobs")
 		o.narrow(max(bandwidth, minBytesPerTTL/int(sim.membersTTL().Seconds())), diskLatency)
@@ -109,7 +113,7 @@ func (sim *simulation) withOverload(story func(*overload)) {
 	if !sim.boot() {
 		return
 	}
-	o := &overload{simulation: sim}
+	o := &overload{simulation: sim, deadline: hastyTime}
 	for _, a := range sim.agents[:len(sim.members)] {
 		c := a.newLocalCaller("c1")
 		defer c.client.Close()
@@ -132,15 +136,20 @@ func (sim *simulation) withOverload(story func(*overload)) {
 // narrow limits the links between the nodes to a number of bytes per second, and slows the disks.
 func (o *overload) narrow(bandwidth int, diskLatency time.Duration) {
 	o.notef("%d bytes per second, a disk latency of %v, and a TTL of %v", bandwidth, diskLatency, o.membersTTL())
+	o.changeLinks(func(l *lab.Link) { l.BytesPerSecond = bandwidth })
+	o.eachAgent(func(a *agent) { a.setDisk(lab.Disk{Latency: diskLatency}) })
+}
+
+// changeLinks changes all links between the nodes.
+func (o *overload) changeLinks(change func(*lab.Link)) {
 	nodes := append(o.nodesBesides(nil), "c2")
 	for _, from := range nodes {
 		for _, to := range nodes {
 			if from != to {
-				o.changeLink(from, to, func(l *lab.Link) { l.BytesPerSecond = bandwidth })
+				o.changeLink(from, to, change)
 			}
 		}
 	}
-	o.eachAgent(func(a *agent) { a.setDisk(lab.Disk{Latency: diskLatency}) })
 }
 
 // lockers returns the Lockers of a way of calling. Plain HTTP has none, so Connect stands in.
@@ -238,8 +247,9 @@ func (o *overload) capacity(call func(context.Context) error) int {
 
 // offer starts hasty calls at a rate per second, and returns when the last one has begun.
 func (o *overload) offer(calls *sync.WaitGroup, call func(context.Context) error, rate int, d time.Duration, result func(error)) {
+	deadline := o.deadline
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second / time.Duration(rate)) {
-		calls.Go(func() { result(o.callWithin(hastyTime, call)) })
+		calls.Go(func() { result(o.callWithin(deadline, call)) })
 	}
 }
 
@@ -272,12 +282,14 @@ func (o *overload) flood(call func(context.Context) error, multiple int, canWait
 	o.offer(&calls, call, multiple*capacity, floodTime/2, count)
 	goodput := int(served.Load()) / int(floodTime.Seconds()/2)
 	o.notef("the goodput is %d calls per second, and %d calls were refused", goodput, refused.Load())
-	if goodput < capacity/3 { // Queues hide the true capacity during its short measurement.
+	hasTime := o.deadline == hastyTime   // The links and the disks may need more than a shorter deadline.
+	if hasTime && goodput < capacity/3 { // Queues hide the true capacity during its short measurement.
 		o.foundf("overload: more load means less work", "%d instead of %d calls per second", goodput, capacity)
 	}
-	if int(refused.Load()) > 4*capacity && !o.reportsOverload() {
+	if hasTime && int(refused.Load()) > 4*capacity && !o.reportsOverload() {
 		o.foundf("overload: the status does not report it", "%d calls were refused", refused.Load())
 	}
+	o.deadline = hastyTime
 	o.checkRecovery(call, capacity)
 	calls.Wait()
 }
