@@ -7,7 +7,7 @@
 //   - Beyond the capacity, no lease may end, the goodput must stay near the peak, and calls must be
 //     normal soon after the flood (flood_test.go).
 //
-// A plain "go test" runs a few rows. To run the whole grid and print its results, or to run one row:
+// .ci/run runs a few rows. To run the whole grid and print its results, or to run one row:
 //
 //	.ci/long grid
 //	go test -tags slow ./cmd/tests/grid -all -v -run 'Floods/x10_80ms_200ms_clean_locks_Connect'

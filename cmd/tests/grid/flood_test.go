@@ -100,5 +100,15 @@ func (w *world) flood(rate float64) (goodput float64) {
 	if w.way == crowd { // Each node sees only a light load until the queue delays its answers.
 		onset += 12 * time.Second
 	}
+	time.AfterFunc(onset, w.checkStatus)
 	return w.offer(ctx, rate, onset+measuredTime, w.deadline).goodput(measuredTime)
+}
+
+// checkStatus checks that the status of the cluster does not wait behind a flood.
+func (w *world) checkStatus() {
+	ctx, cancel := context.WithTimeout(w.t.Context(), measuredTime)
+	defer cancel()
+	if _, err := w.nodes[0].Inspect(ctx); err != nil && w.link == clean {
+		w.t.Errorf("the status fails during the flood: %v", err)
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -136,18 +137,37 @@ func TestColdBurst(t *testing.T) {
 	rows := product([]float64{0}, times(80, 300), times(patient/ms), []link{wide}, []kind{locks()}, []way{embedded, connect})
 	eachRow(t, rows, func(t *testing.T, r row, _ float64) {
 		w := boot(t, r)
-		began := time.Now()
-		for range 1000 {
-			w.calls.Go(func() {
-				if err := w.call(t.Context()); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		w.calls.Wait()
-		t.Logf("%v: 1,000 locks at once take %v", r, time.Since(began))
-		if limit := map[way]time.Duration{embedded: 7, connect: 10}[r.way] * r.roundTrip; time.Since(began) > limit {
+		took := w.burst(1000)
+		t.Logf("%v: 1,000 locks at once take %v", r, took)
+		if limit := map[way]time.Duration{embedded: 7, connect: 10}[r.way] * r.roundTrip; took > limit {
 			t.Errorf("want at most %v", limit)
 		}
 	})
+}
+
+// Each burst waits for a moment, because the window of the previous one has expired.
+func TestRepeatedBurstsAreNoOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := boot(t, row{roundTrip: 80 * ms, link: wide, kind: locks(), way: embedded})
+		for i := range 8 {
+			w.burst(100)
+			if time.Sleep(1500 * ms); w.reportsOverload() {
+				t.Fatalf("the status reports an overload after %d bursts", i+1)
+			}
+		}
+	})
+}
+
+// burst makes patient calls at once, and returns how long they take.
+func (w *world) burst(calls int) time.Duration {
+	began := time.Now()
+	for range calls {
+		w.calls.Go(func() {
+			if err := w.call(w.t.Context()); err != nil {
+				w.t.Error(err)
+			}
+		})
+	}
+	w.calls.Wait()
+	return time.Since(began)
 }
