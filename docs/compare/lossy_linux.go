@@ -23,6 +23,7 @@ const threadNamespace = "/proc/thread-self/ns/net"
 // until the program exits.
 type lossyNetwork struct {
 	lossPercent atomic.Int64
+	jitterMS    atomic.Int64 // Each packet takes up to so much longer, but overtakes no other one.
 	namespace   *os.File
 	device      *os.File
 }
@@ -85,8 +86,9 @@ func (n *lossyNetwork) reflect() {
 		if links[roundTrip] == nil {
 			links[roundTrip] = writeLate(n.device)
 		}
+		jitter := rand.N(time.Duration(n.jitterMS.Load())*time.Millisecond + 1)
 		links[roundTrip] <- chunk{
-			due:  time.Now().Add(time.Duration(roundTrip) * time.Millisecond / 2),
+			due:  time.Now().Add(time.Duration(roundTrip)*time.Millisecond/2 + jitter),
 			data: slices.Concat(buf[:source], buf[destination:end], buf[source:destination], buf[end:size]),
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-type lossyNetwork struct{ lossPercent atomic.Int64 }
+type lossyNetwork struct{ lossPercent, jitterMS atomic.Int64 }
 
 func newLossyNetwork() (*lossyNetwork, error) { return nil, errors.ErrUnsupported }
 

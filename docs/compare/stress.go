@@ -47,7 +47,7 @@ func compareStress(ctx context.Context, o options, out, progress io.Writer) erro
 	if lossy != nil {
 		withLoss := five
 		withLoss.lossy = lossy
-		withLoss.measure = measureStress(losePackets)
+		withLoss.measure = measureStress(losePackets, serveLightLoad)
 		if err := measure(ctx, "", withLoss, systems, o, &t); err != nil {
 			return err
 		}
@@ -134,6 +134,24 @@ func losePackets(ctx context.Context, c *cluster) ([]figure, error) {
 	c.lossy.lossPercent.Store(1)
 	seconds, err := timeCalls(ctx, c.clients, calls)
 	return []figure{{"a free lock at 1 % loss, p99", seconds[calls*99/100], showMilliseconds}}, err
+}
+
+// serveLightLoad offers calls for free locks at one site, on links with loss and jitter. A call is
+// served if its only attempt succeeds in time.
+func serveLightLoad(ctx context.Context, c *cluster) ([]figure, error) {
+	const calls, gap = 2000, 10 * time.Millisecond
+	c.lossy.jitterMS.Store(40)
+	var served atomic.Int64
+	err := together(ctx, calls, func(ctx context.Context, i int) error {
+		if err := sleep(ctx, time.Duration(i)*gap); err != nil {
+			return err
+		}
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		defer cancel()
+		_ = pair(attempt, c.clients[bestLeader], newName(), func() { served.Add(1) }) // The row counts the failures.
+		return nil
+	})
+	return []figure{{"100 locks/s with loss and jitter: served", float64(served.Load()) / calls, showPercent}}, err
 }
 
 // freezeServers stops each server in turn, after making it the leader, while the other sites call.
