@@ -33,8 +33,8 @@ const (
 	MaxUpdates     = value.MaxStarted // Reads and writes of values under a lease. Further ones wait.
 	MaxInspections = 16               // Inspections. Further ones wait.
 	MaxActions     = 4                // Forced unlocks and requests to step down. Further ones wait.
-	// MaxScans limits the reads of values without a lock. Further reads wait. The pages that answer
-	// this many reads fit the queue of a connection.
+	// MaxScans limits the lists of values and jobs. Further lists wait. The pages that answer this
+	// many lists fit the queue of a connection.
 	MaxScans = 16
 )
 

@@ -58,7 +58,25 @@
 // listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
 // the agent's resources among the prefixes of the tokens.
 //
-// Three queues keep a flood of acquire calls cheap. A new connection waits in connqueue.go until
-// there is CPU time to parse it. A parsed call waits in admission.go until the node has room for
-// it, and screen.go lets it do so before net/http sees it. The call then waits briefly in the node.
+// A new acquire call passes these gates, in this order. Each entry says what a flood does without it.
+//
+//   - The backoff of "dmutex lock" on a crowded machine. Hundreds of commands starve their agent, and
+//     running jobs are lost.
+//   - The admission of a client library. The agent spends its CPU time on refusals, serves nothing,
+//     and loses leases.
+//   - The check for abandoned connections (connqueue.go). Far beyond the capacity, the connections of
+//     callers that have left delay the status, and the goodput falls to a tenth.
+//   - The limit on anonymous connections (listener.go). Memory grows with their number.
+//   - The queue of connections (connqueue.go). A renewal that needs a new connection waits behind the
+//     flood, and its lease ends.
+//   - The turns for the CPU (conn.go). TLS handshakes end the leases of an agent that is short of CPU
+//     time.
+//   - The screen (screen.go), which lets a call wait or fail before net/http sees it. Refusals cost so
+//     much that the goodput halves at five times the capacity.
+//   - The pool of turns (share.go). The calls of one prefix end the leases of another one, if the agent
+//     is short of CPU time.
+//   - The permits (admission.go). Each waiting call has a lease and a place in the node, and the
+//     goodput falls to a fifth or less at five times the capacity.
+//   - The limits of the lease table (table.go). One prefix keeps all other callers from their locks.
+//   - The controller of the node (package admission). The members fall behind, and leases end.
 package server
