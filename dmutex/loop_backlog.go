@@ -3,6 +3,7 @@ package dmutex
 import (
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -43,7 +44,8 @@ func (l *loop) isCongested() bool {
 
 // checkBacklog is the periodic check that reports a lasting overload to the core.
 func (l *loop) checkBacklog() {
-	if l.backlogCalls() > 0 {
+	fewQueries := min(l.queries.Len()+l.statusQueries.Len(), proxy.MaxInspections) // These say nothing about locks.
+	if l.backlogCalls() > fewQueries {
 		l.noteBacklog()
 	}
 	b, interval := &l.backlog, l.owner.ttl.checkInterval()

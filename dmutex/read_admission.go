@@ -13,8 +13,8 @@ import (
 // This file applies package admission to the calls that only read: peeks, watches, lists and
 // inspections.
 
-// A member answers 32 inspections of a node per second, and the next one must pause for half a
-// second. The inspections of single locks stay below that rate, and leave the rest to the status.
+// A member answers 32 inspections of a node per second, and an inspection that it refuses pauses for
+// half a second. The inspections of single locks stay below that rate, and leave the rest to the status.
 const (
 	inspectionGap   = time.Second / 30
 	inspectionBurst = proxy.MaxInspections * inspectionGap
@@ -30,14 +30,21 @@ type admittedRead struct {
 // admitRead blocks until one of the loop's controllers admits a read. It fails if ctx ends first.
 // Otherwise the caller must call leave. A read does not wait while too few members answer, because
 // it must be able to report that.
-func (n *Node) admitRead(ctx context.Context, controller *admission.Controller, work admission.Work, lock string) (*admittedRead, error) {
+func (n *Node) admitRead(
+	ctx context.Context,
+	controller *admission.Controller,
+	work admission.Work,
+	lock string,
+) (*admittedRead, error) {
 	admitted := make(chan struct{})
 	r := &admittedRead{owner: n, controller: controller}
 	r.call = admission.Call{Work: work, Timeout: admission.TimeoutOf(ctx), Admit: func() { close(admitted) }}
 	waits := false
 	n.stepForCaller(context.WithoutCancel(ctx), func(l *loop) {
 		if !controller.Enter(&r.call, l.uptime()) {
-			l.noteBacklog()
+			if controller == &l.admission {
+				l.noteBacklog()
+			}
 			waits = r.keepsWaiting(l)
 		}
 	})
@@ -91,16 +98,19 @@ func (n *Node) admitWatch(ctx context.Context, name string) (*admittedRead, erro
 	return n.admitRead(ctx, &n.loop.admission, admission.Single, name)
 }
 
-// paceInspection blocks until the members can answer the inspection of a lock, or ctx ends.
-func (n *Node) paceInspection(ctx context.Context) {
-	for wait := time.Duration(0); wait >= 0 && async.Sleep(ctx, wait); {
-		wait = -1
+// paceInspection blocks until the members can answer the inspection of a lock. It reports false if
+// ctx ends while it waits.
+func (n *Node) paceInspection(ctx context.Context) bool {
+	for {
+		var wait time.Duration
 		n.step(func(l *loop) {
-			if l.now < l.nextInspection {
-				wait = -l.since(l.nextInspection)
-				return
+			wait = -l.since(l.nextInspection)
+			if wait <= 0 {
+				l.nextInspection = max(l.nextInspection, l.after(-inspectionBurst)).Add(node.Duration(inspectionGap))
 			}
-			l.nextInspection = max(l.nextInspection, l.after(-inspectionBurst)).Add(node.Duration(inspectionGap))
 		})
+		if wait <= 0 || !async.Sleep(ctx, wait) {
+			return wait <= 0
+		}
 	}
 }

@@ -35,6 +35,9 @@ type Call struct {
 	Serial bool
 	// Work says what the call costs the members.
 	Work Work
+	// MayBeLocal says that the answer may not have needed the members. It may be set until the call
+	// is answered.
+	MayBeLocal bool
 	// Timeout is how long the call waits at most, or zero if that is unknown. A call is not
 	// admitted after a wait that leaves it too little time for its answer. It would only add load.
 	Timeout time.Duration

@@ -7,15 +7,13 @@ import (
 
 const (
 	// maxRoundTrip is the longest answer that may be attributed to the length of the route.
-	maxRoundTrip = time.Second
+	maxRoundTrip = 2 * time.Second
 	// firstRoundTrip is assumed until the first answer has arrived.
 	firstRoundTrip = 400 * time.Millisecond
 	// jitterTime is how much jitter may delay an answer.
 	jitterTime = 100 * time.Millisecond
 	// retransmissionTime is how much one lost packet may delay an answer.
 	retransmissionTime = 250 * time.Millisecond
-	// maxDelay is more than jitter and one lost packet explain.
-	maxDelay = time.Second / 3
 	// maxSilence exceeds the delay of two retransmissions of one packet.
 	maxSilence = 750 * time.Millisecond
 	// standingTime is how long all answers must be delayed to show a queue.
@@ -28,14 +26,15 @@ const (
 
 // route is what the times of the answers reveal about the way to the members.
 type route struct {
-	roundTrip time.Duration    // The time of an answer that meets no queue, or zero if it is unknown.
-	fastest   [2]time.Duration // The shortest answers of the current period, and of the previous one.
-	latest    time.Duration    // The time that the latest answer has taken.
-	rise      time.Duration    // How much longer the answers have become in small steps.
+	roundTrip  time.Duration    // The time of an answer that meets no queue, or zero if it is unknown.
+	mayBeLocal bool             // Only answers that may have been local have set roundTrip.
+	fastest    [2]time.Duration // The shortest answers of the current period, and of the previous one.
+	latest     time.Duration    // The time that the latest answer has taken.
+	rise       time.Duration    // How much longer the answers have become in small steps.
 
 	queued     streak        // The answers that were delayed noticeably.
 	late       streak        // The answers that were delayed by more than queueTime.
-	clogged    streak        // The answers that were delayed by more than maxDelay.
+	clogged    streak        // The answers that have taken more than maxRoundTrip.
 	silentFrom time.Duration // Since when calls have been waiting for any answer, or zero.
 }
 
@@ -54,16 +53,29 @@ func (s *streak) length() time.Duration { return s.last - s.first }
 
 func (s *streak) stands() bool { return s.length() > standingTime }
 
+// isShortcut reports whether an answer says nothing about the route. A cached lock overtakes the calls
+// that are ahead of it, and an agent answers some calls without the members.
+func (r *route) isShortcut(call *Call, took time.Duration, served int) bool {
+	isLocal := call.MayBeLocal && !r.mayBeLocal
+	overtakes := served <= call.ahead*3/4
+	isSuspect := isLocal || overtakes
+	return took < r.roundTrip && isSuspect
+}
+
 // add records the time that the answer to a call has taken.
 func (r *route) add(call *Call, took, now time.Duration) {
-	r.roundTrip = min(took, cmp.Or(r.roundTrip, maxRoundTrip))
+	replaces := r.mayBeLocal && !call.MayBeLocal
+	if r.roundTrip == 0 || replaces {
+		*r = route{roundTrip: maxRoundTrip, mayBeLocal: call.MayBeLocal}
+	}
+	r.roundTrip = min(took, r.roundTrip)
 	r.fastest[0] = min(took, cmp.Or(r.fastest[0], took))
 	r.rise = max(0, r.rise+min(took-cmp.Or(r.latest, took), maxStep))
 	r.latest = took
 	delay := took - r.roundTrip
 	r.queued.add(delay > call.slack(r.roundTrip)/4, now)
 	r.late.add(delay > queueTime, now)
-	r.clogged.add(delay > maxDelay, now)
+	r.clogged.add(took > maxRoundTrip, now)
 }
 
 // isClear reports whether the latest answer has met no queue.

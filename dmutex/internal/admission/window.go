@@ -47,7 +47,7 @@ func (w *window) add(call *Call, r *route, served, inFlight int, now time.Durati
 	switch {
 	case r.isClear(): // Return quickly to a rate that the members have sustained.
 		size = max(size, min(maxGain*size, w.peakRate*r.roundTrip.Seconds()))
-	case r.late.length() > minPeriod: // Unless the route is longer, two calls less end the delay.
+	case r.late.length() > minPeriod: // A smaller window ends the delay, unless the route is longer.
 		size -= 2
 	}
 	w.sizes[0] = max(w.sizes[0], min(size, float64(inFlight+maxGrowth)))

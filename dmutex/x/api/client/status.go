@@ -31,7 +31,8 @@ type Query struct {
 // Status, Inspect, InspectLock, History, ForceUnlock and RequestStepDown wait for a response for 8
 // seconds at most, and do not retry. Before that, they may wait 5 seconds for the first lookup of a
 // host name. If there are several agents, each silent one adds 200 ms, and a second is added if
-// none is ready. The error is a [*status.Error], an [*UnreachableError], or the cause of ctx.
+// none is ready. If this Client has many inspections in progress, a further one first waits for
+// admission, which only ctx limits. The error is a [*status.Error], an [*UnreachableError], or the cause of ctx.
 func (c *Client) Status(ctx context.Context) (status.Node, error) {
 	return call[status.Node](ctx, c, "/v1/status", nil)
 }
@@ -52,7 +53,7 @@ func (c *Client) Inspect(ctx context.Context, q Query) (status.Cluster, error) {
 	if q.Limit != 0 {
 		query.Set("limit", strconv.Itoa(q.Limit))
 	}
-	return read[status.Cluster](ctx, c, c.queries, admission.List, "/v1/cluster?"+query.Encode())
+	return read[status.Cluster](ctx, c, c.statuses, admission.List, "/v1/cluster?"+query.Encode())
 }
 
 // InspectLock is like [Client.Inspect], but reports only one lock. The lock need not be in use.

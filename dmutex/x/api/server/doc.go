@@ -58,25 +58,27 @@
 // listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
 // the agent's resources among the prefixes of the tokens.
 //
-// A new acquire call passes these gates, in this order. Each entry says what a flood does without it.
+// A new acquire call passes these gates, in this order. Each of them protects against a flood.
 //
-//   - The backoff of "dmutex lock" on a crowded machine. Hundreds of commands starve their agent, and
-//     running jobs are lost.
-//   - The admission of a client library. The agent spends its CPU time on refusals, serves nothing,
-//     and loses leases.
-//   - The check for abandoned connections (connqueue.go). Far beyond the capacity, the connections of
-//     callers that have left delay the status, and the goodput falls to a tenth.
-//   - The limit on anonymous connections (listener.go). Memory grows with their number.
-//   - The queue of connections (connqueue.go). A renewal that needs a new connection waits behind the
-//     flood, and its lease ends.
-//   - The turns for the CPU (conn.go). TLS handshakes end the leases of an agent that is short of CPU
-//     time.
-//   - The screen (screen.go), which lets a call wait or fail before net/http sees it. Refusals cost so
-//     much that the goodput halves at five times the capacity.
-//   - The pool of turns (share.go). The calls of one prefix end the leases of another one, if the agent
+//   - The backoff of "dmutex lock" on a crowded machine. Without it, hundreds of commands starve
+//     their agent, and running jobs are lost.
+//   - The admission of a client library. Without it, the agent spends its CPU time on refusals, serves
+//     nothing, and loses leases.
+//   - The check for abandoned connections (connqueue.go). Without it, the status and renewals wait
+//     behind callers that have left, once the load is far beyond the capacity.
+//   - The limit on anonymous connections (listener.go). Without it, memory grows with their number.
+//   - The queue of connections (connqueue.go). Without it, a renewal that needs a new connection
+//     waits behind the flood, and its lease ends.
+//   - The turns for the CPU (conn.go). Without them, TLS handshakes end the leases of an agent that
 //     is short of CPU time.
-//   - The permits (admission.go). Each waiting call has a lease and a place in the node, and the
-//     goodput falls to a fifth or less at five times the capacity.
-//   - The limits of the lease table (table.go). One prefix keeps all other callers from their locks.
-//   - The controller of the node (package admission). The members fall behind, and leases end.
+//   - The screen (screen.go), which lets a call wait or fail before net/http sees it. Without it,
+//     refusals cost so much that the goodput halves at five times the capacity.
+//   - The pool of turns (share.go). Without it, the calls of one prefix end the leases of another
+//     one, if the agent is short of CPU time.
+//   - The permits (admission.go). Without them, each waiting call has a lease and a place in the
+//     node, and the goodput collapses at five times the capacity.
+//   - The limits of the lease table (table.go). Without them, one prefix keeps all other callers from
+//     their locks.
+//   - The controller of the node (package admission). Without it, the members fall behind, and leases
+//     end.
 package server
