@@ -19,7 +19,7 @@ func contextError(ctx context.Context) error {
 	case errors.Is(cause, err):
 		return cause
 	}
-	return errors.Join(err, cause)
+	return fmt.Errorf("%w: %w", err, cause)
 }
 
 // canceledError returns the error of a call whose context has ended before any obstacle was known.
