@@ -67,3 +67,11 @@ def test_waiters_of_a_held_lock_leave_room_for_other_calls(name):
             # If each waiter kept its place for a poll, this would take five seconds.
             assert time.monotonic() - began < 4
         assert all(waiter.result() for waiter in waiters)
+
+
+def test_waiting_calls_leave_a_silent_agent(agent, api, name):
+    client = dmutex.Client(f"127.0.0.1:{agent.server_port},{api}")
+    threads = 8 * FIRST_LIMIT
+    with ThreadPoolExecutor(threads) as pool:
+        calls = [pool.submit(is_free, f"{name}/{i}", client, 15) for i in range(threads)]
+        assert all(call.result() for call in calls)

@@ -28,6 +28,7 @@ class Admission:
     """
 
     def __init__(self) -> None:
+        self.answered_at = -math.inf  # When a call has last had its answer.
         self._limit = float(FIRST_LIMIT)
         self._growth = 1.0
         self._fastest = MAX_ROUND_TRIP
@@ -40,13 +41,13 @@ class Admission:
         return len(self._admitted) > FEW_CALLS or bool(self._waiting)
 
     async def enter(self, task: Task, seconds: float, has_time: Callable[[], bool]) -> bool:
-        """Wait until the task is admitted, and report whether it is. If so, it must leave."""
+        """Wait until the task is admitted or dismissed. If it is admitted, it must leave."""
         if not self._admitted and now() - self._left_at > PAUSE:
             self._limit, self._growth = FIRST_LIMIT, 1
         self._waiting[task] = has_time
         try:
             self._admit_waiting()
-            await task.after(seconds, lambda: task in self._admitted or task.is_ending()).sleep()
+            await task.after(seconds, lambda: task not in self._waiting or task.is_ending()).sleep()
         finally:
             self._waiting.pop(task, None)
         return task in self._admitted
@@ -54,6 +55,7 @@ class Admission:
     def leave(self, task: Task, took: float, patience: float, answered: bool) -> None:
         """Free the place of a call that has taken some seconds, and could wait for patience."""
         if answered:
+            self.answered_at = now()
             grown = self._fastest + ROUTE_GROWTH * (now() - self._left_at)
             self._fastest = min(took, grown, MAX_ROUND_TRIP)
         if took > self._fastest + min(MAX_DELAY, patience / 4):
@@ -65,6 +67,11 @@ class Admission:
         self._left_at = now()
         self._admitted.remove(task)
         self._admit_waiting()
+
+    def dismiss_waiting(self) -> None:
+        """End all waits, because the agent is silent and another one may be available."""
+        while self._waiting:
+            self._waiting.popitem()[0].wake()
 
     def _admit_waiting(self) -> None:
         """Admit the oldest calls that have time for an answer, or else the newest ones."""

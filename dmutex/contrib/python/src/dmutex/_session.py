@@ -309,11 +309,11 @@ class Session(Task):
         if not await admission.enter(self, end - now(),
                                      lambda: end - now() > min(patience / 2, CALL_TIMEOUT)):
             self.raise_if_canceled()
-            responds = now() - self.agents.responded_at < POLL_TIMEOUT
-            raise UnavailableError(
-                f"the agent at {agent} has not answered the earlier calls of this process: "
-                "wait longer, or make fewer calls at a time", "overloaded" if responds else "timeout")
-        began = self.clock
+            problem = f"the agent at {agent} has not answered the earlier calls of this process"
+            if now() - admission.answered_at < POLL_SLACK:
+                raise UnavailableError(f"{problem}: wait longer, or make fewer calls at a time", "overloaded")
+            raise UnavailableError(f"{problem}: check that it is running and can be reached", "timeout")
+        began, sent = self.clock, now()
         answered = False
         try:
             response = await self._request_lock(SHORT_POLL, never, admission.is_crowded())
@@ -322,6 +322,10 @@ class Session(Task):
             return response
         except LockTimeoutError:
             answered = True
+            raise
+        except UnavailableError as error:
+            if error.code == "timeout" and admission.answered_at < sent and not self.is_ending():
+                admission.dismiss_waiting()
             raise
         finally:
             admission.leave(self, self.clock - began, patience, answered)
