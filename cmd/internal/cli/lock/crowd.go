@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -52,6 +53,14 @@ func (r *invocation) outlastsSlowness() bool {
 func (r *invocation) outlastsLateMembers(ctx context.Context, err error) bool {
 	mayBeLate := r.isCrowded && errors.Is(err, status.CodeNoQuorum)
 	return mayBeLate && r.outlastsSlowness() && async.Sleep(ctx, time.Second+rand.N(time.Second))
+}
+
+// withTimeAsked adds to the error of the last call that --try has kept asking until its limit.
+func (r *invocation) withTimeAsked(err error) error {
+	if err == nil || !r.opts.try || time.Since(r.firstTry) < maxCrowdWait {
+		return err
+	}
+	return fmt.Errorf("gave up after %v: %w", time.Since(r.firstTry).Round(time.Second), err)
 }
 
 // wait returns at once if delay, a recent wait for a processor, was short. Otherwise it pauses for

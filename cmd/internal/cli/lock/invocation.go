@@ -97,14 +97,16 @@ func (r *invocation) prepareWork() error {
 }
 
 // runUntilStarted acquires the locks until work has begun under them. After the end of --wait, or
-// with --try, it makes a second attempt, but no third unless it outlasts slowness.
+// with --try, it makes a second attempt, but no third. A job with --try keeps asking for as long
+// as it would for a slow agent, because the other hosts may have left it to this one.
 func (r *invocation) runUntilStarted(ctx context.Context) error {
 	for retries := 0; ; retries++ {
 		err := r.acquireAndRun(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
 			return err
 		}
-		if retries > 0 && r.waitIsOver() && !r.outlastsSlowness() {
+		mustRun := r.opts.isJob() && r.outlastsSlowness()
+		if retries > 0 && r.waitIsOver() && !mustRun {
 			return gaveUpBeforeStart(err)
 		}
 		r.service.SetRole(systemd.Standby)
