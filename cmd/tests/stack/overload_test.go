@@ -260,12 +260,14 @@ func (o *overload) flood(call func(context.Context) error, multiple int, canWait
 	o.notef("%d times the capacity of %d calls per second", multiple, capacity)
 	var calls sync.WaitGroup
 	var served, refused atomic.Int64
+	hasTime := o.deadline == hastyTime // Even idle links and disks may need more than a shorter deadline.
 	count := func(err error) {
 		switch code := status.CodeOf(err); {
 		case err == nil:
 			served.Add(1)
 		case code == status.CodeOverloaded:
 			refused.Add(1)
+		case code == status.CodeNoQuorum && !hasTime:
 		case code != status.CodeCanceled || !errors.Is(err, context.DeadlineExceeded): // Otherwise the lock came too late.
 			o.foundf("overload: a call blames something else", "%v", err)
 		}
@@ -282,7 +284,6 @@ func (o *overload) flood(call func(context.Context) error, multiple int, canWait
 	o.offer(&calls, call, multiple*capacity, floodTime/2, count)
 	goodput := int(served.Load()) / int(floodTime.Seconds()/2)
 	o.notef("the goodput is %d calls per second, and %d calls were refused", goodput, refused.Load())
-	hasTime := o.deadline == hastyTime   // The links and the disks may need more than a shorter deadline.
 	if hasTime && goodput < capacity/3 { // Queues hide the true capacity during its short measurement.
 		o.foundf("overload: more load means less work", "%d instead of %d calls per second", goodput, capacity)
 	}
