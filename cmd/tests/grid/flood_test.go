@@ -100,7 +100,7 @@ func (w *world) flood(rate float64) (goodput float64) {
 	if w.way == crowd { // Each node sees only a light load until the queue delays its answers.
 		onset += 12 * time.Second
 	}
-	time.AfterFunc(onset, w.checkStatus)
+	time.AfterFunc(onset/2, w.checkStatus) // Its long replies would lower the measured goodput.
 	return w.offer(ctx, rate, onset+measuredTime, w.deadline).goodput(measuredTime)
 }
 
