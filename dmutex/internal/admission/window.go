@@ -47,6 +47,8 @@ func (w *window) add(call *Call, r *route, served, inFlight int, now time.Durati
 	switch {
 	case r.isClear(): // Return quickly to a rate that the members have sustained.
 		size = max(size, min(maxGain*size, w.peakRate*r.roundTrip.Seconds()))
+	case r.late.first == 0: // A window that has regrown quickly is one batch, which delays itself.
+		size = max(size, min(2*size, w.peakRate*r.roundTrip.Seconds()*2/3))
 	case r.late.length() > minPeriod: // A smaller window ends the delay, unless the route is longer.
 		size -= 2
 	}
