@@ -58,6 +58,9 @@ func (p *pacer) allows() bool { return p.used <= burst-1 }
 // count records an admitted call. The calls that only the window has allowed leave no debt.
 func (p *pacer) count(call *Call) { p.used = min(p.used, burst-1) + call.Work.cost() }
 
+// refund takes back the count of a call that has caused no work.
+func (p *pacer) refund(call *Call) { p.used = max(0, p.used-call.Work.cost()) }
+
 // endPeriod ends a period of the given length.
 func (p *pacer) endPeriod(length time.Duration) {
 	p.rates = [2]float64{p.served / length.Seconds(), p.rates[0]}
