@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -13,6 +14,22 @@ import (
 
 // restartCheckTime limits checkCleanRestart, which may have to wait for a disk or a name server.
 const restartCheckTime = time.Second
+
+// changedSettingError names a setting whose change rules out a clean restart.
+type changedSettingError string
+
+func (e changedSettingError) Error() string {
+	return fmt.Sprintf("the setting %q has changed", string(e))
+}
+
+// uncleanReason describes an error of checkCleanRestart for the other nodes. It omits the details of
+// invalid settings, which may quote a file.
+func uncleanReason(err error) string {
+	if changed, ok := errors.AsType[changedSettingError](err); ok {
+		return "it ended its leases because " + changed.Error()
+	}
+	return "it ended its leases because its new settings were invalid"
+}
 
 // checkCleanRestart returns an error if an agent that starts with the present files could not
 // resume the leases of this one. It returns nil if it cannot tell in time.
@@ -46,7 +63,7 @@ func (c *config) compareWithFiles(ctx context.Context) error {
 		}
 	}
 	if setting := c.settingAgainstRestart(next); setting != "" {
-		return fmt.Errorf("the setting %q has changed", setting)
+		return changedSettingError(setting)
 	}
 	return nil
 }

@@ -123,8 +123,8 @@ func stateText(state status.MemberState) string {
 	}
 }
 
-// startsText describes whether each member last started from a checkpoint or from scratch. Members
-// with the same description share a line.
+// startsText describes whether each member's last start was a clean restart. Members with the same
+// description share a line.
 func startsText(members []status.Member) string {
 	names := make(map[string][]string)
 	for i := range members {
@@ -134,7 +134,7 @@ func startsText(members []status.Member) string {
 	}
 	var lines []string
 	for start, group := range names {
-		how := "from scratch (" + start + ")"
+		how := "not a clean restart (" + start + ")"
 		if start == status.CleanStart {
 			how = "a clean restart"
 		}

@@ -22,7 +22,7 @@ func TestOtherUsersCanDoNoHarm(t *testing.T) {
 		}
 	}
 	t.Parallel()
-	for _, name := range []string{"outsider", "member", "squatter", "sandbox", "tokens", "dev"} {
+	for _, name := range []string{"outsider", "member", "squatter", "sandbox", "tokens", "unclean", "dev"} {
 		t.Run(name, func(t *testing.T) { check(t, func(t testing.TB) { runUsersCase(t, name) }) })
 	}
 }

@@ -161,6 +161,29 @@ case_tokens() {
 	finish
 }
 
+# "dmutex members" must agree with the log about each restart that ends the jobs.
+case_unclean() {
+	dmutex keygen --out tokens >/dev/null && chown 7000 tokens
+	: >agent.toml
+	found --config agent.toml
+	echo 'api-token-file = "/run/work/tokens"' >agent.toml
+	stop
+	start --config agent.toml
+	export DMUTEX_API_TOKEN_FILE=tokens
+	await dmutex members
+	gives 0 'not a clean restart (it ended its leases because the setting "api-token-file" has changed)' dmutex members
+	echo 'hunter2' >>agent.toml
+	stop
+	start --api-token-file tokens
+	await dmutex members
+	gives 0 'not a clean restart (it ended its leases because its new settings were invalid)' dmutex members
+	gives 0 2 grep -c unclean_restart agent.log
+	stop
+	start --api-token-file tokens
+	await dmutex members
+	gives 0 'last start of a: a clean restart' dmutex members
+}
+
 case_dev() {
 	for user in outsider member; do
 		declare -n as=$user

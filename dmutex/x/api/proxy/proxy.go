@@ -126,6 +126,10 @@ type Target interface {
 	// lease TTL at most. Call it only once, and call Close afterwards in either case.
 	Suspend() error
 
+	// MarkUnclean makes the next process report that its restart was not clean, even if that process
+	// resumes from a checkpoint. The reason has at most 128 bytes, and every node can read it.
+	MarkUnclean(reason string)
+
 	// SaveAddress records addr as the address of hostPort, and replaces the entry of any earlier
 	// call. It does not block. The node writes the entry to its state directory later.
 	SaveAddress(hostPort string, addr netip.AddrPort)

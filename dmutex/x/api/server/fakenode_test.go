@@ -63,6 +63,8 @@ func (*fakeNode) Name() string { return "fake" }
 
 func (n *fakeNode) AnnounceStop() {}
 
+func (n *fakeNode) MarkUnclean(string) {}
+
 func (n *fakeNode) NoteOverload() {}
 
 func (n *fakeNode) Leads(string) bool { return false }

@@ -91,6 +91,7 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 		if err := s.cfg.Node.Suspend(); err != nil {
 			problem.Log(s.cfg.Log.WithError(err), problem.UncleanRestart,
 				"cannot save the leases for the next agent, so this agent waits for their holders to finish")
+			s.cfg.Node.MarkUnclean("it ended its leases because it could not save them")
 			s.Drain()
 		}
 	}

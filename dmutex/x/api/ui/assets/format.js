@@ -101,7 +101,7 @@ export function signOf(state) {
 export function startsText(members) {
   const sentence = (start) => {
     const who = members.filter((m) => m.start === start).map((m) => printable(m.name));
-    const how = start === "clean" ? "a clean restart" : `from scratch (${printable(start)})`;
+    const how = start === "clean" ? "a clean restart" : `not a clean restart (${printable(start)})`;
     return `Last start of ${who.join(", ")}: ${how}.`;
   };
   return [...new Set(members.map((m) => m.start).filter(Boolean))].map(sentence).join(" ");
