@@ -2,14 +2,14 @@ module github.com/treequorum/dmutex/dmutex/contrib/gocronlock
 
 go 1.27.0
 
-// Users of this module ignore the replacement, and get the required release.
+// Users of this module ignore the replacement, and get the required version, which must exist.
 replace github.com/treequorum/dmutex => ../../..
 
 require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/jonboulle/clockwork v0.5.0
-	github.com/treequorum/dmutex v1.0.0-rc.1
+	github.com/treequorum/dmutex v0.0.0-20270108170653-84fa65eef761
 )
 
 require (

@@ -2,11 +2,11 @@ module github.com/treequorum/dmutex/dmutex/contrib/resourcelock
 
 go 1.27.0
 
-// Users of this module ignore the replacement, and get the required release.
+// Users of this module ignore the replacement, and get the required version, which must exist.
 replace github.com/treequorum/dmutex => ../../..
 
 require (
-	github.com/treequorum/dmutex v1.0.0-rc.1
+	github.com/treequorum/dmutex v0.0.0-20270108170653-84fa65eef761
 	k8s.io/apimachinery v0.37.4
 	k8s.io/client-go v0.37.4
 	k8s.io/klog/v2 v2.140.0

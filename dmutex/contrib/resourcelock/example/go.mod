@@ -8,7 +8,7 @@ replace (
 )
 
 require (
-	github.com/treequorum/dmutex v1.0.0-rc.1
+	github.com/treequorum/dmutex v0.0.0-20270108170653-84fa65eef761
 	github.com/treequorum/dmutex/dmutex/contrib/resourcelock v1.0.0
 	k8s.io/klog/v2 v2.140.0
 	sigs.k8s.io/controller-runtime v0.25.3
