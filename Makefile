@@ -4,7 +4,7 @@ GOLANGCI_VERSION := v2.16.0
 GOLANGCI := bin/golangci-lint
 ACTIONLINT_VERSION := v1.7.12
 GOVULNCHECK_VERSION := v1.11.0
-NFPM_VERSION := v2.49.1
+NFPM_VERSION := v2.49.2
 NFPM := bin/nfpm
 CRANE_VERSION := v0.22.1
 CRANE := bin/crane
@@ -16,8 +16,7 @@ IMAGE := dmutex:dev
 all: vet test build
 
 build: ## the programs, in bin/, statically linked like the release
-	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex
-	CGO_ENABLED=0 go build -C cmd/dmutex-failover -o ../../bin/
+	CGO_ENABLED=0 GOWORK=$(CURDIR)/cmd/dmutex/packaging/shipped.work go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
 
 test: ## the fast tests; .ci/run and .ci/long add those that need the build tag slow
 	go test ./...
