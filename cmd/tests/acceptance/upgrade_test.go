@@ -3,50 +3,61 @@
 package acceptance
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 )
 
-// previousRelease is a script that builds the previous release as $1/previous, and prints its
-// revision. A release candidate counts only until there is a final release. Without any tag, the
-// script builds the commit that has introduced the pins.
-const previousRelease = `set -euo pipefail
-cd ../../..
-current=
-if git diff --quiet HEAD; then current=$(git tag --points-at HEAD --list 'v[0-9]*' | sed 's/^/--exclude=/'); fi
-latest() { git describe --tags --abbrev=0 --match 'v[0-9]*' $current "$@" 2>/dev/null; }
-revision=$(latest --exclude '*-*' || latest) ||
-	revision=$(git log --diff-filter=A --format=%h -- cmd/tests/formats/testdata/pins.txt | tail -1)
-git archive "$revision" | tar -xC "$1"
-go build -C "$1/cmd/dmutex" -o "$1/previous"
-echo "$revision"`
+// buildScript extracts the commit $1 into the directory $2, and builds its program and a Go caller in
+// $2/bin. With -trimpath, the next run finds the packages in the build cache.
+const buildScript = `set -euo pipefail
+git -C ../../.. archive "$1" | tar -xC "$2"
+cp -r testdata/caller "$2"
+go build -C "$2" -trimpath -buildvcs=false -o bin/ ./cmd/dmutex ./caller`
 
-// buildPrevious returns the program that an upgrade begins with.
-func buildPrevious(t *testing.T) string {
+// buildRelease returns a directory with the source and the programs that an upgrade begins with.
+func buildRelease(t *testing.T) string {
 	t.Helper()
-	if *older != "" {
-		return *older
-	}
-	shallow, _ := exec.Command("git", "rev-parse", "--is-shallow-repository").Output() // An error prints nothing.
-	if string(shallow) != "false\n" {
-		t.Skip("the previous release cannot be built: run this test in a clone with the whole history, or use -older")
+	if exec.Command("git", "cat-file", "-e", *from+"^{commit}").Run() != nil {
+		t.Skipf("upgrades are not tested, because git does not find the release %s: use a clone with the whole history", *from)
 	}
 	dir := t.TempDir()
-	build := exec.CommandContext(t.Context(), "bash", "-c", previousRelease, "bash", dir)
-	build.Stderr = t.Output()
-	revision, err := build.Output()
+	if output, err := exec.CommandContext(t.Context(), "bash", "-c", buildScript, "bash", *from, dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	return dir
+}
+
+// Three hosts with the default settings are upgraded and rolled back, under the callers of the
+// release. See testdata/upgrade.sh.
+func TestUpgrade(t *testing.T) {
+	needsHosts(t)
+	t.Parallel()
+	release := buildRelease(t)
+	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("     the previous release is %s", strings.TrimSpace(string(revision)))
-	return filepath.Join(dir, "previous")
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--uts", "--kill-child",
+		"bash", root+"/cmd/tests/docs/testdata/machines.sh", root+"/cmd/tests/acceptance/testdata/upgrade.sh")
+	cmd.Dir = t.TempDir()
+	cmd.Env = []string{fleet.ProgramVariable + "=1", "PATH=" + os.Getenv("PATH"), "ROOT=" + root, "RELEASE=" + release, "CURRENT=" + program}
+	cmd.WaitDelay = 5 * time.Second
+	out, err := cmd.CombinedOutput()
+	expect(t, err == nil, "the upgrade and the rollback disturb no caller (error: %v):\n%s", err, out)
 }
 
 // upgrade replaces the program of a cluster, whose hosts each have their own file of it.
@@ -102,10 +113,15 @@ func (u *upgrade) succeeds(command *program) bool {
 	return command.Status() == 0
 }
 
-// Five busy agents are upgraded from the previous release one after the other, and then rolled back.
+// Five busy agents are upgraded to the program that we ship, one after the other, and rolled back.
 // No leader is stopped, no standby loses its place, no job is repeated, and no write is lost.
-func TestUpgrade(t *testing.T) {
-	previous := buildPrevious(t)
+func TestUpgradeUnderLoad(t *testing.T) {
+	previous := filepath.Join(buildRelease(t), "bin", "dmutex")
+	workspace, err := filepath.Abs("../../dmutex/packaging/shipped.work")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("GOWORK", workspace)
 	current, err := fleet.Build(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
