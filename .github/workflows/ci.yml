@@ -36,14 +36,19 @@ jobs:
           - name: vulnerabilities
             command: REQUIRE_VULNDB=1 make vuln
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
+          fetch-depth: 0 # TestUpgrade builds the previous release.
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: 1.27.x
           check-latest: true
           cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: mamba-org/setup-micromamba@v3 # ruff and shellcheck come from conda-forge.
       - run: ${{ matrix.command }}
 
   platform:
@@ -59,10 +64,10 @@ jobs:
           - os: windows-2025
             packages: ./...
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: 1.27.x
           check-latest: true

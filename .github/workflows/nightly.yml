@@ -17,7 +17,7 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -34,16 +34,19 @@ jobs:
       matrix:
         step: ${{ fromJSON(needs.list.outputs.names) }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # TestUpgrade builds the previous release.
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: 1.27.x
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - uses: mamba-org/setup-micromamba@v2 # Prometheus, Helm, Kubernetes and Compose come from conda-forge.
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: mamba-org/setup-micromamba@v3 # Prometheus, Helm, Kubernetes and Compose come from conda-forge.
       # The step takes new seeds from the clock. If it fails, it prints the command that replays them.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/long --for 30m "$STEP"
         env:

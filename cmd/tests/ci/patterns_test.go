@@ -2,6 +2,7 @@ package ci
 
 import (
 	"maps"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,7 +14,7 @@ import (
 func TestPatternsMatchTests(t *testing.T) {
 	scripts, _ := filepath.Glob(root + "/.ci/*") // The pattern is valid.
 	for _, script := range append(scripts, root+"/Makefile") {
-		if filepath.Base(script) == "testdata" {
+		if info, err := os.Stat(script); err == nil && info.IsDir() {
 			continue
 		}
 		for _, c := range commands(read(t, script)) {
