@@ -48,7 +48,10 @@
 // grants of a quorum.
 //
 // However the members are split into two groups, exactly one of the groups includes a tree quorum.
-// A set that includes no tree quorum must therefore never grant a lock, because the remaining
-// members could grant the same lock at the same time. In particular, a plain majority is not a safe
-// substitute. With members 1 to 7, the path {4,2,1} and the majority {3,5,6,7} are disjoint.
+// A plain majority is therefore not a safe substitute while tree quorums are in use. With members 1
+// to 7, the path {4,2,1} and the majority {3,5,6,7} are disjoint, and could grant a lock at once.
+//
+// Package node lets a majority take over all the same. Each member votes either for tree quorums or
+// for majorities, and a lease needs the votes of a majority for its kind of quorum. Two majorities
+// of votes intersect, so only one kind grants locks at any time.
 package quorum
