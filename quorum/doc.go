@@ -51,7 +51,7 @@
 // A plain majority is therefore not a safe substitute while tree quorums are in use. With members 1
 // to 7, the path {4,2,1} and the majority {3,5,6,7} are disjoint, and could grant a lock at once.
 //
-// Package node lets a majority take over all the same, by means of votes. Each member votes either
+// Package node nevertheless falls back to a majority, by means of votes. Each member votes either
 // for tree quorums or for majorities, and a lease needs a majority of the members to support its
 // kind of quorum. Any two majorities intersect, so the two kinds never grant a lock at once.
 package quorum

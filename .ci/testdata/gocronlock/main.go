@@ -5,13 +5,14 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/contrib/gocronlock"
 )
 
 func main() {
-	locks, err := dmutex.Connect(dmutex.Remote{})
+	locks, err := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")})
 	must(err)
 	locker, err := gocronlock.NewLocker(locks, gocronlock.Config{Name: "gocron"}, map[string]string{"report": "daily"})
 	must(err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
 
 	election "k8s.io/client-go/tools/leaderelection/resourcelock"
 
@@ -13,7 +14,7 @@ import (
 )
 
 func main() {
-	locks, err := dmutex.Connect(dmutex.Remote{})
+	locks, err := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")})
 	must(err)
 	lock, err := resourcelock.New(locks, resourcelock.Config{Name: "operator"})
 	must(err)

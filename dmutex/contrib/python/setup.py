@@ -3,6 +3,8 @@
 setuptools-scm would number a history without tags 0.1, which is below the installed 1.0.0rc1.
 """
 
+import email
+import pathlib
 import shutil
 import subprocess
 
@@ -20,10 +22,14 @@ def git(*args: str) -> str:
 
 def version() -> str:
     """Returns the commit's tag, or a post-release of the latest tag with the commit's time and hash."""
+    if (metadata := pathlib.Path("PKG-INFO")).exists():  # This is a source distribution.
+        return str(email.message_from_string(metadata.read_text("utf-8"))["Version"])
+    if git("rev-parse", "--show-prefix") != "dmutex/contrib/python/":  # The tags would be another project's.
+        return f"{UNTAGGED_RELEASE}.post0"
     latest_tag = ("describe", "--tags", "--abbrev=0", "--match=v[0-9]*")
     if tag := git(*latest_tag, "--exact-match"):
         return tag
-    commit = git("log", "-1", "--no-show-signature", "--format=%ct+g%h") or "0"
+    commit = git("log", "-1", "--no-show-signature", "--format=%ct+g%h")
     return f"{git(*latest_tag) or UNTAGGED_RELEASE}.post{commit}"
 
 

@@ -14,7 +14,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	locks, err := dmutex.Connect(dmutex.Remote{})
+	locks, err := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")})
 	must(err)
 	m := locks.Mutex("go")
 	must(m.Do(ctx, func(context.Context, *dmutex.Lease) error {
