@@ -264,7 +264,7 @@ var shareAttacks = []attack{
 	}},
 }
 
-var attacks = slices.Concat(lockAttacks, shareAttacks, ownTTLAttacks, restartAttacks, versionAttacks, earlyAttacks)
+var attacks = slices.Concat(lockAttacks, shareAttacks, ownTTLAttacks, moveAttacks, restartAttacks, versionAttacks, earlyAttacks)
 
 // loseSession lets the grant of member 1 to x end with its session. Then y acquires the lock, and x
 // gets the grant of member 0.

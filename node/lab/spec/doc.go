@@ -14,6 +14,7 @@
 //	lock.go     the state, the steps of members and requesters, and when a lock is held
 //	token.go    the steps that commit a fencing token, and the ceilings that outlast a crash
 //	version.go  the steps that change the members
+//	move.go     the steps that move a grant from a waiter to a holder
 //	proof.go    the assumptions, the theorems, and the invariants from which the theorems follow
 //	run.go      the code that executes the specification; the solvers do not read this file
 //
@@ -38,6 +39,9 @@
 //   - The lease TTL never changes.
 //   - Only one process at a time uses a member's state directory, which is never rolled back.
 //   - Integers do not overflow.
+//
+// The simulator cannot see when a request begins to hold a lock, so it does not take the steps of
+// move.go. It checks their consequence instead: no lease relies on a grant after its move.
 //
 // The steps use true time. theoremDrift proves that drifting clocks can measure the intervals, but
 // only the simulator checks that the nodes measure them in that way.

@@ -6,9 +6,9 @@ package spec
 //
 //  1. The valid grants of a member never conflict. It gives a conflicting grant only after the
 //     owner has returned the earlier grant, or after that grant has expired (Give, EndSession,
-//     TimeOut). A member that has lost its state first waits for one TTL, which is called its
-//     startup wait (Start). Meanwhile it only replaces grants and votes that were still valid
-//     (Reclaim, ReclaimVote).
+//     TimeOut), or if the owner can no longer count it (Move). A member that has lost its state
+//     first waits for one TTL, which is called its startup wait (Start). Meanwhile it only replaces
+//     grants and votes that were still valid (Reclaim, ReclaimVote).
 //  2. A lease never outlasts the grants and votes on which it relies (Grants, Votes), and a holder
 //     does not return those grants (Yield, EndRequest).
 //  3. Two tree quorums always share a member, and so do two majorities. That member cannot grant
@@ -165,6 +165,7 @@ type Lock struct {
 
 	tokens
 	versions
+	moves
 }
 
 // Wait lets time pass.
@@ -263,7 +264,7 @@ func conflict(a, b Share) bool { return a == Exclusive || b == Exclusive }
 // hasEnded reports whether a grant has ended. A member never revokes a grant in any other way, not
 // even if an operator forces the lock (R35).
 func (s *Lock) hasEnded(g Grant) bool {
-	return s.IsReturned(g) || s.timedOut[g] || g.Session < s.session[g.Link]
+	return s.IsReturned(g) || s.timedOut[g] || s.moved[g] || g.Session < s.session[g.Link]
 }
 
 // IsSilent reports whether all replies on a link have expired.
@@ -272,7 +273,7 @@ func (s *Lock) IsSilent(l Link) bool { return s.echoed[l]+s.TTL <= s.now }
 // IsReturned reports whether the owner of a grant has yielded it (R7), or has ended its
 // request (R5, R8, R9).
 func (s *Lock) IsReturned(g Grant) bool {
-	return g.Number <= s.yielded[requestOf(g)] || g.Request <= s.ended[Owner{g.To, g.Share}]
+	return g.Number <= s.yielded[requestOf(g)] || g.Request <= s.ended[ownerOf(g)]
 }
 
 func requestOf(g Grant) request { return request{g.Link, g.Share, g.Request} }
@@ -284,6 +285,7 @@ func requestOf(g Grant) request { return request{g.Link, g.Share, g.Request} }
 func (s *Lock) Acquire(o Owner, l Lease) {
 	s.require("R19, R34: a lease begins only with a quorum", s.mayAcquire(o, l))
 	s.lease[o] = l
+	s.began[o] = s.now
 	s.proposing[o] = false
 }
 
@@ -387,6 +389,7 @@ func (s *Lock) Grants(m Member, o Owner, l Lease) bool {
 		s.rule("R57: a grant counts only for its own share", g.Share == o.Share) &&
 		s.rule("R8: a grant counts only for its own request", g.Request == l.Request) &&
 		s.renews(renewal, g) &&
+		s.rule("R73: a lease counts a movable grant only if it began during the offer", s.isOffered(g, o)) &&
 		s.rule("R38: a grant counts only under the version that renews it", renewal.Version == l.Version) &&
 		s.rule("R17: a grant is valid for one TTL from the echo", l.Deadline <= renewal.Echo+s.TTL) &&
 		s.rule("R72: a grant is valid for its own TTL from the echo that has extended it",

@@ -87,10 +87,10 @@ func (s *Lock) invariantGrants(g Grant) bool {
 	return implies(s.grants[g], s.hasStarted(g.From) && g.Session <= s.session[g.Link] && kept)
 }
 
-// invariantValidGrants states that a valid grant has not ended.
+// invariantValidGrants states that a valid grant has not ended, unless it was moved.
 func (s *Lock) invariantValidGrants(g Grant, r Reply) bool {
 	inTime := g.OwnTTL <= 0 || s.now < s.counted[g]+g.OwnTTL
-	return implies(s.renews(r, g) && s.now < r.Echo+s.TTL && inTime, s.mayCount(g))
+	return implies(s.renews(r, g) && s.now < r.Echo+s.TTL && inTime && !s.moved[g], s.mayCount(g))
 }
 
 // invariantTimeouts states that a grant that has timed out can no longer be counted.
@@ -189,6 +189,24 @@ func (s *Lock) invariantLeases(o Owner) bool {
 func (s *Lock) invariantHolders(r Requester, other Owner) bool {
 	writer := Owner{r, Exclusive}
 	return implies(s.Holds(writer) && s.Holds(other), other == writer)
+}
+
+// invariantClaims states that a lease began after each claim of a conflicting owner.
+func (s *Lock) invariantClaims(c Claim, o Owner) bool {
+	rival := s.Holds(o) && o != c.By && conflict(o.Share, c.By.Share)
+	return implies(s.claims[c], c.At <= s.now && implies(rival, c.At <= s.began[o]))
+}
+
+// invariantMovedGrants states that no new lease can count a grant that was moved.
+func (s *Lock) invariantMovedGrants(g Grant) bool {
+	return implies(s.moved[g], s.movable[g] && s.offerEnds[g] <= s.now)
+}
+
+// invariantLateLeases states the same for a lease that has begun. The solvers need the grants as an
+// inner quantifier. Otherwise each grant leads them to its owner's lease, and to further grants.
+func (s *Lock) invariantLateLeases(o Owner) bool {
+	late := all(s.moved, func(g Grant) bool { return ownerOf(g) != o || s.offerEnds[g] <= s.began[o] })
+	return implies(s.Holds(o), s.began[o] <= s.now && late)
 }
 
 // invariantMarks states that a member's mark and its ceiling cover every token that it has

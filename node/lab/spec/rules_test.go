@@ -72,7 +72,7 @@ func findRules(t *testing.T, pattern string, files ...string) (rules []string) {
 func TestEachRuleIsAccountedFor(t *testing.T) {
 	groups := map[string][]string{}
 	for group, rules := range map[string][]string{
-		"the specification":  findRules(t, `\b(R\d+)\b`, "lock.go", "token.go", "version.go"),
+		"the specification":  findRules(t, `\b(R\d+)\b`, "lock.go", "token.go", "version.go", "move.go"),
 		"notNeededForSafety": slices.Collect(maps.Keys(notNeededForSafety)),
 		"outsideTheProof":    outsideTheProof,
 	} {

@@ -123,6 +123,13 @@ func New(settings Settings) *Lock {
 			promised:    map[Member]Version{},
 			promises:    map[Promise]bool{},
 		},
+		moves: moves{
+			movable:   map[Grant]bool{},
+			offerEnds: map[Grant]Time{},
+			moved:     map[Grant]bool{},
+			began:     map[Owner]Time{},
+			claims:    map[Claim]bool{},
+		},
 	}
 }
 
@@ -163,6 +170,12 @@ func (s Run) GrantsTo(l Link, share Share, id int) []Grant {
 func (s Run) MayExtend(g Grant, r Reply) bool {
 	return s.replies[r] && r.Link == g.Link && s.now < s.counted[g]+g.OwnTTL
 }
+
+// Return treats a grant as if its owner had yielded it, even if that owner holds the lock.
+func (s Run) Return(g Grant) { s.yielded[requestOf(g)] = max(s.yielded[requestOf(g)], g.Number) }
+
+// Lease returns the latest lease of an owner.
+func (s Run) Lease(o Owner) Lease { return s.lease[o] }
 
 // ForgetReturned frees the memory of grants that were returned. Such grants cannot justify a lease
 // or prevent a step, so ForgetReturned does not change which steps are allowed.

@@ -130,7 +130,8 @@ func limitExcuses() []Exception {
 	}, {
 		limits, "dead-waiter",
 		"A lease is lost in an orderly membership change, and it began at about the time at which a member died.",
-		"A new lease can also be lost if a member of its quorum dies while that member waits for the same lock.",
+		"With five or more members, a lease without `WithLongHold`, or that of a call that only tries, can end " +
+			"sooner if a rival dies with a grant.",
 	}, {
 		limits, "short-lease",
 		"A lease with a shorter TTL than that of the members is lost in an orderly membership change, or in " +

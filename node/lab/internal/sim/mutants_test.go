@@ -132,6 +132,8 @@ func findings() []finding {
 		{"ExpiredGrantReclaimed", "restarts", 20},
 		{"ReclaimedBesideCheckpoint", "clean", 150},
 		{"ExpiredVoteReclaimed", "restarts", 20},
+		{"MovedAtOnce", "moves", 100},
+		{"OldGrantKept", "moves", 100},
 	}
 }
 

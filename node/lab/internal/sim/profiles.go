@@ -48,6 +48,7 @@ func Profiles() map[string]func(*Options) {
 		"ttls":        TTLsProfile,
 		"slow":        SlowLinksProfile,
 		"mixed":       MixedProfile,
+		"moves":       MovesProfile,
 		"founding":    FoundingProfile,
 		"turnover":    TurnoverProfile,
 	}
@@ -106,6 +107,45 @@ func TTLsProfile(o *Options) {
 	Profiles()[base](o)
 	o.Profile = "ttls"
 	o.Short = drawShort(r)
+}
+
+// MovesProfile makes waiters fall silent with a grant for a little more than T/3, and return (R73).
+func MovesProfile(o *Options) {
+	r := newStream(o.Seed, 73)
+	ttl := o.TTL
+	o.Profile = "moves"
+	o.Members = pick(r, 3, 3, 3, 5)
+	o.Clients = pick(r, 1, 2)
+	o.Locks = pick(r, 1, 2)
+	o.Half = HealAll
+	o.Geography = GeographyOptions{}
+	o.Faulty = 15 * ttl
+	o.Busy = 0
+	o.Net = NetOptions{
+		Delay:     ttl / 200,
+		Jitter:    ttl / 40,
+		Loss:      pick(r, 0, 0.1),
+		Duplicate: 0.1,
+		Late:      pick(r, 0, 0.1),
+		MostLate:  ttl,
+		Ambush:    0.7,
+	}
+	o.Calls = CallOptions{
+		Slots:  1,
+		Think:  ttl * pick[node.Duration](r, 1, 8) / 8,
+		Hold:   ttl * pick[node.Duration](r, 3, 4, 6) / 4,
+		Spread: 0.7,
+		Token:  0.5,
+	}
+	o.Faults = FaultOptions{
+		Every:   ttl,
+		Lasts:   ttl / 2,
+		Extreme: true,
+		Kinds:   []FaultKind{FaultPause, FaultIsolate, FaultStall, FaultDeaf, FaultMute, FaultCutTwoWay},
+	}
+	if chance(r, 0.25) {
+		o.Kinds = KindOptions{Shared: 0.4, Semaphore: 0.5, Limit: 2}
+	}
 }
 
 // TokensProfile crashes members one at a time and sets wall clocks back, while every holder

@@ -72,6 +72,22 @@ func safetyScenarios() []Scenario {
 			caughtBy: "exclusion",
 			plays:    holderMovesToRestarted,
 		},
+		{
+			Name:     "old-claim",
+			Shows:    "the Requests of a previous holder arrive late, and must not move the grant of the next one",
+			length:   3,
+			mutant:   "MovedForOldClaim",
+			caughtBy: "spec",
+			plays:    claimArrivesLate,
+		},
+		{
+			Name:     "late-grant",
+			Shows:    "a Grant arrives after its member has moved it, and must not count",
+			length:   3,
+			mutant:   "LateGrantCounts",
+			caughtBy: "spec",
+			plays:    movedGrantArrivesLate,
+		},
 	}
 }
 
@@ -357,4 +373,32 @@ func onlyWaiterDies(s *script) {
 	s.unlock(400, firstClient)
 	s.lock(450, firstClient)
 	s.holds(453, firstClient)
+}
+
+// claimArrivesLate hides from m02 that client0 has unlocked, and that client1 holds the lock (R73).
+func claimArrivesLate(s *script) {
+	s.delay(100, 850, node.MsgRequest, firstClient, leafC)
+	s.drop(100, 900, node.MsgRelease, firstClient, leafC)
+	s.lockWith(100, firstClient, node.CallOptions{LongHold: true})
+	s.unlock(400, firstClient)
+	s.drop(400, 1000, node.MsgRequest, secondClient, leafA)
+	s.lockWith(410, secondClient, node.CallOptions{LongHold: true})
+	s.drop(411, 1000, node.MsgRequest, secondClient, leafC)
+	s.drop(411, 1000, node.MsgValidateReply, secondClient, leafC)
+	s.holds(1500, secondClient)
+	s.unlock(1500, secondClient)
+}
+
+// movedGrantArrivesLate delays the Grant of m02 to client1 until client0 has had that grant (R73).
+func movedGrantArrivesLate(s *script) {
+	s.delay(100, 130, node.MsgRequest, firstClient, leafC)
+	s.lockWith(100, firstClient, node.CallOptions{LongHold: true})
+	s.drop(100, 1000, node.MsgRequest, secondClient, leafA)
+	s.delay(100, 900, node.MsgGrant, leafC, secondClient)
+	s.drop(100, 1000, node.MsgInquire, leafC, secondClient)
+	s.lockWith(110, secondClient, node.CallOptions{LongHold: true})
+	s.drop(111, 1000, node.MsgRequest, secondClient, leafC)
+	s.unlock(850, firstClient)
+	s.holds(1500, secondClient)
+	s.unlock(1500, secondClient)
 }

@@ -74,6 +74,12 @@ func Transcripts() []Scenario {
 			clients: 1,
 			plays:   tokenArrivesWithGrants,
 		},
+		{
+			Name:   "move",
+			Shows:  "a waiter dies with a grant that the holder needs; the member moves that grant",
+			length: 2,
+			plays:  grantOfDeadWaiterMoves,
+		},
 	}
 }
 
@@ -209,4 +215,22 @@ func tokenArrivesWithGrants(s *script) {
 	s.explain(120, "The members that have accepted are a tree quorum and a majority, so no Commit is needed.")
 	s.token(120, firstClient)
 	s.unlock(140, firstClient)
+}
+
+func grantOfDeadWaiterMoves(s *script) {
+	s.explain(100, "client0 acquires the lock with the grants of m00 and m01. Its Request reaches m02 late, "+
+		"so m02 grants the lock to client1.")
+	s.delay(100, 130, node.MsgRequest, firstClient, leafC)
+	s.lockWith(100, firstClient, node.CallOptions{LongHold: true})
+	s.lockWith(110, secondClient, node.CallOptions{LongHold: true})
+	s.explain(120, "client1 and m00 lose power. client1 cannot yield, and the grant of m00 will expire "+
+		"before the session of client1 does.")
+	s.switchOffNode(120, secondClient)
+	s.switchOffNode(120, leafA)
+	s.at(120, func() { s.made[secondClient] = nil }) // This call never gets the lock.
+	s.explain(480, "A third of the lease TTL has passed, so client1 can no longer begin a lease with its grant. "+
+		"The next Requests of client0 prove that it has held the lock since then, so client1 has not begun one "+
+		"either. m02 moves the grant, and keeps a reservation for client1.")
+	s.holds(1100, firstClient)
+	s.unlock(1100, firstClient)
 }

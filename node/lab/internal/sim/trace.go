@@ -233,6 +233,8 @@ func describeNodeEvent(e *node.Event) string {
 		return "dropped a message from " + e.Peer + ": " + e.Text
 	case node.EventBusy:
 		return e.Peer + " is busy"
+	case node.EventEnded:
+		return fmt.Sprintf("ends the grant of %s: %s", e.Peer, e.End)
 	case node.EventInspection:
 		return "inspection by " + e.Peer
 	case node.EventActionReply:
