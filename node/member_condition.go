@@ -1,5 +1,7 @@
 package node
 
+import "slices"
+
 import "github.com/treequorum/dmutex/node/value"
 
 // MaxDiskError is the maximum length of [Condition].DiskError and DiskWarning in bytes.
@@ -47,6 +49,12 @@ func (env *environment) noteCondition(p *peer, m *Message) {
 	p.reported = reportedCondition{
 		m.Condition, env.now.Add(env.timing.ttl), env.now.Add(min(m.Condition.StartupWait, maxStartupWait)), m.Version,
 	}
+}
+
+// IsStoreLow reports whether this node or any member was last known to have [Condition].ValuesLow.
+func (n *Core) IsStoreLow() bool {
+	return n.member.condition().ValuesLow ||
+		slices.ContainsFunc(n.env.peers, func(p peer) bool { return p.reported.ValuesLow })
 }
 
 // SetDiskError sets the DiskError of this node's [Condition]. The text must be printable, and must

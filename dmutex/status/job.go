@@ -12,6 +12,9 @@ type JobState string
 const (
 	// JobRunning means that the run has no result yet, and that its caller still holds the lock.
 	JobRunning JobState = "running"
+	// JobUnconfirmed means that the run has no result, and that the members' answers do not show
+	// whether its caller still holds the lock. Ask for that job alone, or again.
+	JobUnconfirmed JobState = "unconfirmed"
 	// JobSucceeded means that the run has succeeded.
 	JobSucceeded JobState = "succeeded"
 	// JobFailed means that the run has failed, or was stopped.
@@ -29,8 +32,8 @@ const (
 type Job struct {
 	// Name is the name of the job's lock.
 	Name string `json:"name"`
-	// State is the state of the latest run. [JobOverdue] replaces the states running and succeeded
-	// for 7 days from the time Overdue on.
+	// State is the state of the latest run. [JobOverdue] replaces the states that are OK, for a year
+	// from the time Overdue on.
 	State JobState `json:"state"`
 	// Period is the period that the caller of the latest run has passed. See dmutex.Schedule.
 	Period string `json:"period,omitempty"`
@@ -57,7 +60,9 @@ type Job struct {
 }
 
 // OK reports whether the job needs no attention, because it is running or has succeeded in time.
-func (j *Job) OK() bool { return j.State == JobRunning || j.State == JobSucceeded }
+func (j *Job) OK() bool {
+	return j.State == JobRunning || j.State == JobUnconfirmed || j.State == JobSucceeded
+}
 
 // Latest returns the latest run, or zero if the record is unreadable.
 func (j *Job) Latest() JobRun {
@@ -95,6 +100,8 @@ func (r JobRun) String() string {
 	switch r.State {
 	case JobRunning:
 		return text + " and is still running"
+	case JobUnconfirmed:
+		return text + " and may still be running"
 	case JobSucceeded, JobFailed:
 		text += fmt.Sprintf(" and %s after %v", r.State, r.Took)
 	default:

@@ -74,7 +74,7 @@ func jobSummary(j *status.Job) string {
 // dueCell says when a caller with the period and the attempts of the latest one would run the job.
 func dueCell(j *status.Job, now time.Time) string {
 	switch {
-	case len(j.Runs) == 0, j.Latest().State == status.JobRunning:
+	case len(j.Runs) == 0, j.Latest().State == status.JobRunning, j.Latest().State == status.JobUnconfirmed:
 		return "-"
 	case j.Due.IsZero():
 		return "never"

@@ -55,7 +55,7 @@ func failedRun(t *testing.T, lease ident.Lease) *status.Value {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, value, err := d.Decide(status.Value{}, lease, "host", wallclock.At(began))
+	_, value, err := d.Decide(status.Value{}, lease, "host", Cluster{Clocks: wallclock.At(began)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package period
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 )
@@ -23,11 +24,9 @@ func Qualify(text string) (Period, string, error) {
 		return p, text, fmt.Errorf("cannot load the time zone TZ=%.80q: use a name such as UTC or Europe/Berlin", tz)
 	}
 	if name == "Local" {
-		name, _ = os.Readlink("/etc/localtime") // After an error, the name is empty.
+		name = systemZonePath()
 	}
-	if _, below, ok := strings.Cut(name, "zoneinfo/"); ok {
-		name = below
-	}
+	name = nameInPath(name)
 	// A container that mounts its host's /etc/localtime replaces the content of the zone Etc/UTC.
 	if abbreviation, _ := time.Now().Zone(); strings.HasSuffix(name, "UTC") && abbreviation != "UTC" {
 		return p, text, nil
@@ -39,6 +38,46 @@ func Qualify(text string) (Period, string, error) {
 	}
 	p.zone = zone
 	return p, qualified, nil
+}
+
+// systemZonePath returns the file of this machine's time zone, or an empty string if it is unknown.
+func systemZonePath() string {
+	path, _ := os.Readlink("/etc/localtime")
+	return path
+}
+
+// nameInPath returns the name of a time zone that is given by its name or by its file.
+func nameInPath(path string) string {
+	if _, below, ok := strings.Cut(path, "zoneinfo/"); ok {
+		return below
+	}
+	return path
+}
+
+// SchedulerZones returns the other time zones in which a scheduler may have read the schedule of this
+// process, given the result of [Qualify]. cronie follows the variable CRON_TZ. Debian's cron ignores
+// that variable and TZ, and follows the machine's zone.
+func SchedulerZones(text string) []string {
+	schedule, own := Split(text)
+	zones := slices.Compact([]string{os.Getenv("CRON_TZ"), nameInPath(systemZonePath())})
+	return slices.DeleteFunc(zones, func(name string) bool {
+		return schedule == "ever" || name == own || loadZone(name) == nil
+	})
+}
+
+// AreTwoTicks reports whether two times look like two starts by a scheduler that follows p. They lie
+// in different periods, and either both near their ticks, or equally long after them.
+func (p Period) AreTwoTicks(earlier, later time.Time) bool {
+	const maxDelay, maxJitter = 15 * time.Minute, 30 * time.Second
+	first, end := p.Bounds(earlier)
+	second, _ := p.Bounds(later)
+	a := readingOf(p.In(earlier)).Sub(readingOf(first))
+	b := readingOf(p.In(later)).Sub(readingOf(second))
+	nearTicks := max(a, b) < min(maxDelay, p.span/2)
+	equallyLate := (a - b).Abs() < min(maxJitter, p.span/4)
+	isLater := !p.IsEver() && !later.Before(end)
+	isScheduled := nearTicks || equallyLate
+	return isLater && isScheduled
 }
 
 // loadZone returns the time zone with an IANA name, or nil.

@@ -32,6 +32,9 @@ type BeginRequest struct {
 	// Period is the period in which the job runs once. See package period. If it names no time zone,
 	// that of Asked applies.
 	Period string `json:"period"`
+	// SchedulerZones are the other time zones in which the caller's scheduler may have read the
+	// schedule. The call fails instead of skipping a job that such a scheduler has started anew.
+	SchedulerZones []string `json:"scheduler_zones,omitempty"`
 	// Attempts limits the runs in one period. Zero means [DefaultAttempts], or the limit of an
 	// earlier run in the period if that is lower.
 	Attempts int `json:"attempts,omitempty"`
@@ -48,6 +51,9 @@ type BeginRequest struct {
 	// Now is when the caller sent this request.
 	Now time.Time `json:"now"`
 }
+
+// MaxSchedulerZones limits [BeginRequest.SchedulerZones].
+const MaxSchedulerZones = 2
 
 // MaxUnused limits [BeginRequest.Unused].
 const MaxUnused = 8
@@ -67,6 +73,9 @@ func (r *BeginRequest) Parse() (period.Period, error) {
 	}
 	if len(r.Unused) > MaxUnused {
 		return period.Period{}, fmt.Errorf("too many unused leases are listed: send the latest %d", MaxUnused)
+	}
+	if len(r.SchedulerZones) > MaxSchedulerZones {
+		return period.Period{}, fmt.Errorf("too many time zones are listed: send at most %d", MaxSchedulerZones)
 	}
 	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
 		return period.Period{}, errors.New(

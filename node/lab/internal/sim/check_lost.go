@@ -14,13 +14,9 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	}
 	orderlyRun := s.opt.Change.Orderly || s.opt.Restart.Orderly
 	orderly := orderlyRun && !s.quiet
-	// PROTOCOL.md lists this case: a node dies with a grant that a new holder needs.
-	died := s.operators.died
-	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
 	outlastsShortTTL := s.opt.Change.Orderly || c.who.began > c.acquired
 	switch {
 	case !orderly && s.opt.hasFaults() && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
-	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
 	case orderly && c.ttl != 0 && outlastsShortTTL && s.excuse(excuseShortLease):
 	default:
 		s.report(&Violation{

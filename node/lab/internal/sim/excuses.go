@@ -39,7 +39,6 @@ const (
 	excuseStandalone
 	excuseRollback
 	excuseLossInFaults
-	excuseDeadWaiter
 	excuseShortLease
 	excuseNewSettings
 	excusePartitionedWaiter
@@ -127,11 +126,6 @@ func limitExcuses() []Exception {
 			"only faults are orderly restarts or membership changes. The simulator does not measure the " +
 			"outages. Tests in package dmutex cover those that a lease must survive.",
 		"It can lose its lock in any longer outage.",
-	}, {
-		limits, "dead-waiter",
-		"A lease is lost in an orderly membership change, and it began at about the time at which a member died.",
-		"With five or more members, a lease without `WithLongHold`, or that of a call that only tries, can end " +
-			"sooner if a rival dies with a grant.",
 	}, {
 		limits, "short-lease",
 		"A lease with a shorter TTL than that of the members is lost in an orderly membership change, or in " +

@@ -30,7 +30,6 @@ func witnesses() map[Excuse]witness {
 		excuseStandalone:        {profile[""], 39},
 		excuseRollback:          {profile["clean"], 183},
 		excuseLossInFaults:      {profile["pauses"], 1},
-		excuseDeadWaiter:        {dyingWaiters, 1},
 		excuseShortLease:        {profile["clean"], 47},
 		excuseNewSettings:       {profile["membership"], 3},
 		excusePartitionedWaiter: {profile[""], 9},
@@ -41,16 +40,6 @@ func witnesses() map[Excuse]witness {
 		excuseValueInFaults:     {profile["values"], 1},
 		excuseFullStore:         {profile["values"], 11},
 	}
-}
-
-// dyingWaiters makes five members compete for long leases, while each member that is removed dies
-// first. In the profile "orderly", a waiter hardly ever dies just after such a lease has begun.
-func dyingWaiters(o *Options) {
-	OrderlyProfile(o)
-	o.Members = 5
-	o.Faulty = 6 * o.TTL
-	o.Change = ChangeOptions{Spares: 1, Every: o.TTL / 2, Orderly: true, Dead: 1}
-	o.Calls = CallOptions{Slots: 1, Think: o.TTL / 16, Hold: 2 * o.TTL}
 }
 
 // An excuse that no run needs would only hide future bugs. For each excuse, some seed must fail

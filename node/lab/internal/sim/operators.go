@@ -46,7 +46,6 @@ const (
 type operators struct {
 	*sim
 	lists [][]string // The lists that operators have used, including the first one.
-	died  moment     // When a member last died in an orderly change.
 }
 
 // next schedules the next edit, until the fault phase ends.

@@ -27,7 +27,6 @@ func (s *operators) changeInOrder() {
 	leaving := without(before, list)
 	if 2*len(leaving) < len(before) && chance(s.rand, opt.Dead) {
 		for _, name := range leaving {
-			s.died = s.now
 			s.switchOff(s.byName[name])
 		}
 	}

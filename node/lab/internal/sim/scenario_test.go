@@ -34,7 +34,7 @@ func TestScenariosCatchMutants(t *testing.T) {
 		t.Run(sc.Name, func(t *testing.T) {
 			// The check against the specification would end the run before the mutant does harm.
 			o := sc.Options(true)
-			o.NoSpec = true
+			o.NoSpec = sc.caughtBy != "spec"
 			if wantKind(t, Run(o, 0).Violation, sc.caughtBy); t.Failed() {
 				t.Log(Run(o, reportLines).Report())
 			}

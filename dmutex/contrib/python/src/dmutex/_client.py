@@ -127,6 +127,8 @@ class Client:
             "period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock(),
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
         }
+        if zones := _scheduler_zones(request["period"]):
+            request["scheduler_zones"] = zones
         wait = min(seconds(timeout), MAX_JOB_WAIT)
         give_up_at = now() + wait
         note = timeout_note(seconds(timeout))
@@ -351,3 +353,11 @@ def _with_zone(period: str) -> str:
         if local.astimezone(zoneinfo.ZoneInfo(zone)).utcoffset() == local.utcoffset():
             return f"{period} {zone}"
     return period
+
+
+def _scheduler_zones(period: str) -> list[str]:
+    """Return the other time zones in which cron may have read the schedule of this process."""
+    zones = [os.environ.get("CRON_TZ", "")]
+    with contextlib.suppress(OSError):
+        zones.append(os.readlink("/etc/localtime").rpartition("zoneinfo/")[2])
+    return [zone for zone in zones if zone and period != "ever" and zone not in period.split()]

@@ -364,7 +364,7 @@ let attention = ""; // the agent's phrase about the jobs that need attention
 
 // finishedRuns returns the recorded runs that have ended, with times relative to now.
 function finishedRuns() {
-  const hasEnded = (run) => run.state !== "running";
+  const hasEnded = (run) => !isOpen(run);
   return [...records].flatMap(([name, { runs }]) =>
     runs.filter(hasEnded).map((run) => ({ name, host: run.host, state: run.state, to: run.took_ms - feed.ageOf(run.began) })));
 }
@@ -399,14 +399,14 @@ async function fetchJobs() {
     const run = job.runs?.[0]; // An unreadable record has no runs.
     setText(name.firstChild, printable(job.name));
     setText(state.firstChild, job.state);
-    state.firstChild.className = job.state === "running" || job.state === "succeeded" ? "" : "bad";
+    state.firstChild.className = isOpen(job) || job.state === "succeeded" ? "" : "bad";
     setText(state.lastChild, printable(attemptText(job)));
     setText(host, run ? printable(run.host) : "-");
     if (run) setClock(began, feed.ageOf(run.began), ago);
     else setPlain(began, "-");
     setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
     if (job.due) setClock(due, feed.ageOf(job.due), dueText);
-    else setPlain(due, !run || run.state === "running" ? "-" : "never");
+    else setPlain(due, !run || isOpen(run) ? "-" : "never");
   };
   const fresh = () => {
     const row = cells("th", "", "", "name", "num", "num", "num");
@@ -540,3 +540,8 @@ setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
 setInterval(() => document.hidden || fetchJobs(), JOBS_INTERVAL);
 choose();
+
+/** isOpen reports whether a job or a run may still be running. */
+function isOpen({ state }) {
+  return state === "running" || state === "unconfirmed";
+}
