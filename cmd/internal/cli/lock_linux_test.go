@@ -397,11 +397,11 @@ func TestLastBackgroundProcessMayLockAgain(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
 	p := launch(t, address, "lock", "a", "--", "sh", "-c",
-		`(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`, os.Args[0])
+		`setsid sh -c 'while kill -0 $1 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again' "$0" $$ &`, os.Args[0])
 	p.wantLine("again")
 }
 
-// A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
+// A daemon inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
 func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
@@ -410,7 +410,7 @@ func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Some shells give a background job /dev/null as its input, so the job reads descriptor 3.
-	p := launch(t, address, "lock", "a", "--", "sh", "-c", `exec 3<&0; (read line; "$0" lock a --try -- echo again) <&3 & echo held`, exe)
+	p := launch(t, address, "lock", "a", "--", "sh", "-c", `exec 3<&0; setsid sh -c 'read line; "$0" lock a --try -- echo again' "$0" <&3 & echo held`, exe)
 	p.wantLine("held")
 	launch(t, address, "lock", "a", "--", "true").want(0) // The first lease has ended.
 	_ = p.stdin.Close()

@@ -45,3 +45,24 @@ func TestLockWorksWithoutTokens(t *testing.T) {
 		p.wantMessage("set Config.StateDir on every member")
 	})
 }
+
+// The path n01, n02, n04 grants the lock, but it is no majority of seven members.
+func TestCommandWaitsForALateToken(t *testing.T) {
+	t.Parallel()
+	for _, flags := range [][]string{nil, {"--try"}} {
+		stall.Try(t, func(t testing.TB) {
+			cluster := lab.New(t, lab.Options{Nodes: 7, Config: func(string) dmutex.Config {
+				return dmutex.Config{LeaseTTL: 2 * testTTL}
+			}})
+			api := serveAPI(t, cluster.Node("n01"))
+			cluster.Links().Isolate("n03", "n05", "n06", "n07")
+			p := launch(t, api, append(append([]string{"lock", "a"}, flags...), "--", "printenv", "DMUTEX_TOKEN")...)
+			p.wantMessage("holding a, waiting for its fencing token")
+			cluster.Links().Heal()
+			if token := p.number(); token == 0 {
+				t.Error("the token is zero")
+			}
+			p.want(exitOK)
+		})
+	}
+}

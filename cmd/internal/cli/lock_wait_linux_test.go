@@ -150,7 +150,7 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 
 // After a crash, a member with a full disk grants locks, but it accepts no tokens. The agent is its
 // client.
-func TestWaitForARequiredTokenIsLimited(t *testing.T) {
+func TestCommandFailsAtOnceIfNoTokenCanBeRecorded(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		cluster := startEmbeddedMember(t, lab.Options{})
@@ -160,27 +160,25 @@ func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 		address := startClientOf(t, cluster)
-		p := launch(t, address, "lock", "a", "--wait", "20s", "--", "sh", "-c", `echo "token:$DMUTEX_TOKEN"`)
+		p := launch(t, address, "lock", "a", "--require-token=false", "--wait", "20s", "--", "sh", "-c", `echo "token:$DMUTEX_TOKEN"`)
 		p.wantLine("token:")
 		p.want(0)
 		if text := p.stderr.String(); text != "" { // Cron would mail any output.
 			t.Errorf("it wrote %q though the command may need no token", text)
 		}
-		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a, so DMUTEX_TOKEN is empty: a majority") {
+		if text := atTerminal(t, address, "lock", "a", "--require-token=false", "--", "true"); !strings.Contains(text, "no fencing token for a, so DMUTEX_TOKEN is empty: a majority") {
 			t.Errorf("at a terminal it wrote %q, want that there is no token", text)
 		}
-		for _, how := range [][]string{{"--try"}, {"--wait", "6s"}} {
-			p := launch(t, address, append(append([]string{"lock", "a", "--require-token"}, how...), "--", "echo", "ran")...)
+		for _, how := range [][]string{nil, {"--try"}, {"--wait", "1h"}, {"--require-token"}} {
+			p := launch(t, address, append(append([]string{"lock", "a"}, how...), "--", "echo", "ran")...)
 			p.want(exitUnavailable)
-			p.wantMessage("a majority of the members must record it")
-			if how[0] == "--wait" {
-				p.wantMessage("holding a, waiting for its fencing token")
-			}
+			p.wantMessage("n01: ")
+			p.wantMessage("pass --require-token=false")
 			if line := p.line(); line != "" {
 				t.Errorf("%q: the command ran: %q", how, line)
 			}
 		}
-		launch(t, address, "lock", "a", "--try", "--", "true").want(0) // The lock was released.
+		launch(t, address, "lock", "a", "--try", "--require-token=false", "--", "true").want(0) // The lock was released.
 	})
 }
 

@@ -71,6 +71,9 @@ type Config struct {
 	StopTimeout time.Duration
 	// StopSignal is [machine.Terms].StopSignal. It is zero, or one of [StopSignals].
 	StopSignal syscall.Signal
+	// IsServer makes the processes that remain in the group of a command that has succeeded end with
+	// it. They otherwise keep the lock until they exit.
+	IsServer bool
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
 	// no limit.
 	Limit time.Duration
@@ -80,8 +83,8 @@ type Config struct {
 	// Register reports the command's process group to the agent. The command starts only after
 	// Register has returned nil. It is called on its own goroutine.
 	Register func(Group) error
-	// Warn reports a missing protection, or a process that SIGKILL does not end. It is called on its
-	// own goroutine. If a protection is missing from the start, the command starts after Warn has
+	// Warn reports a missing protection, or a process that keeps the lock. It is called on its own
+	// goroutine. If a protection is missing from the start, the command starts after Warn has
 	// returned.
 	Warn func(error)
 	// WhileRunning, if not nil, is called on its own goroutine when the command starts. Its context
@@ -128,6 +131,8 @@ type Result struct {
 	NotStarted bool
 	// Detached is true if the command has left processes that continue without the lock.
 	Detached bool
+	// CutShort is true if processes that kept the lock after the command's success were terminated.
+	CutShort bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.
 	Interrupt os.Signal

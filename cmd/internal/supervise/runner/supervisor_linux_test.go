@@ -171,9 +171,9 @@ func TestGrandchildIsWaitedForUnderAHealthyLease(t *testing.T) {
 	})
 }
 
-func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
+func TestDaemonOutlivesANormalExit(t *testing.T) {
 	t.Parallel()
-	s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 0`)
+	s := start(t, subjectOptions{}, "sh", "-c", `setsid sleep 100 >/dev/null 2>&1 & echo $!; exit 0`)
 	pid := s.number()
 	s.want(0, false)
 	if !runs(pid) {

@@ -29,6 +29,8 @@ type Relay struct {
 	changed chan struct{} // It receives a value when the state has changed.
 	done    chan struct{} // It is closed when run has returned.
 
+	hasWatchdog bool
+
 	mu    sync.Mutex
 	state state
 }
@@ -47,9 +49,13 @@ func StartRelay() (*Relay, error) {
 	}
 	r := &Relay{manager: manager, inbox: inbox, changed: make(chan struct{}, 1), done: make(chan struct{})}
 	watchdog, _ := daemon.SdWatchdogEnabled(false) // An invalid value disables the watchdog.
+	r.hasWatchdog = watchdog > 0
 	go r.run(&service{watchdog: watchdog})
 	return r, nil
 }
+
+// HasWatchdog reports whether the unit has a watchdog.
+func (r *Relay) HasWatchdog() bool { return r != nil && r.hasWatchdog }
 
 // SetRole changes the role of the service. It clears the problem, except for Stopping, which the
 // problem may explain.

@@ -33,7 +33,7 @@
 //	any before Killing          Kill, the kill time, or the death of the guard     Killing
 //	any                         the last process has exited after the guard        Done
 //
-// In Exited, the supervisor sends Detach after 0.2 s in which no nested command has run.
+// In Exited, the supervisor sends Detach after 0.2 s in which the lease was not InUse.
 //
 // The dead man's switch is armed in all states but Detached and Done, and the lock is released
 // only in these two.

@@ -20,7 +20,7 @@ const (
 	Suspend                      // The command has stopped, and the supervisor stops too.
 	Resume                       // The supervisor runs again, and so should the command.
 	Renew                        // The lease's deadline has moved to Event.Deadline.
-	Detach                       // The descendants of the exited command may continue.
+	Detach                       // The daemons of the exited command may continue.
 )
 
 // The guard observes these events itself.
@@ -34,7 +34,7 @@ const (
 // The supervisor observes these events itself. The guard also observes the last two.
 const (
 	Report    EventKind = iota + 41 // The guard has reached Event.Status.
-	Nested                          // A nested command still uses the lease.
+	InUse                           // A nested command or a process of the command's group still uses the lease.
 	PeerPause                       // The guard's process is stopped.
 	PeerExit                        // The process of the other state machine has exited.
 	Empty                           // All processes of the command have exited.

@@ -26,7 +26,7 @@ func mutants() []mutant {
 		{"a renewal cancels the kill", "guard.go", "g.killAt = min(g.killAt, at+timeout)", "g.killAt = at + timeout", ""},
 		{"the stop timeout outlasts the lease", "guard.go", "now >= g.killTime()", "now >= g.killAt", ""},
 		{"an orphaned guard waits", "guard.go", "PeerDied, now, g.terms.Grace", "PeerDied, now, g.terms.StopTimeout", ""},
-		{"a continued process survives", "guard.go", "case Awake:", "case Nested:", ""},
+		{"a continued process survives", "guard.go", "case Awake:", "case InUse:", ""},
 		{"the switch's kill counts as the command's", "guard.go", "if now >= g.switchAt {", "if false {", ""},
 		{"a reload reaches a standby", "supervisor.go", "return !s.Ignores(e)", "return true", "a reload kills a standby"},
 		{"a reload misses a leader", "supervisor.go", " && !s.status.Started", "", "a reload is lost"},

@@ -152,7 +152,7 @@ func (x *explorer) stepSupervisor(w *snapshot, n int, more ...Event) {
 	w.guardGone = w.guardGone || contains(events, PeerExit)
 	add(w.stopping, Event{Kind: Stop})
 	add(w.parent.life == stopped, Event{Kind: PeerPause})
-	add(w.nested && w.supervisor.Status().State == Exited, Event{Kind: Nested})
+	add(w.nested && w.supervisor.Status().State == Exited, Event{Kind: InUse})
 	add(w.guardGone && w.isEmpty(), Event{Kind: Empty})
 	before := w.supervisor.Status()
 	actions, next := w.supervisor.Step(w.now, w.deadline, events...)

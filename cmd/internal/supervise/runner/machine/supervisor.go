@@ -34,7 +34,7 @@ func (s *Supervisor) Step(now, deadline time.Duration, events ...Event) (actions
 	if now >= s.terms.killTime() {
 		s.kill(LeaseEnded)
 	}
-	// Any event postpones Detach. A nested command may still run, or a request to stop may be unread.
+	// Any event postpones Detach. The lease may be InUse, or a request to stop may be unread.
 	if now >= s.detachAt && len(events) > 0 {
 		s.detachAt = now + Spread
 	}

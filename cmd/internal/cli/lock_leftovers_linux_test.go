@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestBackgroundWorkKeepsTheLock(t *testing.T) {
+	t.Parallel()
+	const work = `(read line; echo finished) <&3 &`
+	for name, script := range map[string]string{
+		"a job":       work,
+		"an orphan":   "(" + work + ")",
+		"nohup":       `nohup sh -c 'read line; echo finished' <&3 2>&1 &`,
+		"a successor": `(sleep 0.5; ` + work + `) &`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, address := startAgent(t, "--dev", "--ttl", longTTL)
+			p := launch(t, address, "lock", "a", "--", "sh", "-c", "exec 3<&0; "+script+"\necho exiting")
+			p.wantLine("exiting")
+			p.wantMessage("its background processes keep the lock: sh (pid ")
+			p.wantMessage("setsid")
+			launch(t, address, "lock", "a", "--try", "--", "true").want(exitBusy)
+			_ = p.stdin.Close()
+			p.wantLine("finished")
+			p.want(exitOK)
+			launch(t, address, "lock", "a", "--wait", "20s", "--", "true").want(exitOK)
+		})
+	}
+}
+
+func TestLeftoversEndBeforeTheLock(t *testing.T) {
+	t.Parallel()
+	const cutShort = "its background processes had to be stopped"
+	for name, test := range map[string]struct {
+		flags  []string
+		signal syscall.Signal
+		warns  bool
+	}{
+		"a time limit":   {flags: []string{"--max-hold", "2s"}, warns: true},
+		"a signal":       {signal: syscall.SIGTERM, warns: true},
+		"a stop signal":  {flags: []string{"--stop-signal", "QUIT"}},
+		"a health check": {flags: []string{"--health-cmd", "true"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, address := startAgent(t, "--dev", "--ttl", longTTL)
+			p := launch(t, address, append(append([]string{"lock", "a"}, test.flags...), "--", "sh", "-c", "sleep 1000 & echo $!")...)
+			leftover := p.number()
+			if test.signal != 0 {
+				p.wantMessage("keep the lock")
+				p.signal(test.signal)
+			}
+			p.want(exitOK)
+			if runs(leftover) {
+				t.Error("the process has outlived the lock")
+			}
+			if text := p.stderr.String(); strings.Contains(text, cutShort) != test.warns {
+				t.Errorf("it wrote %q", text)
+			}
+		})
+	}
+}
+
+func TestDaemonDetaches(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	p := launch(t, address, "lock", "a", "--", "sh", "-c", "setsid sleep 1000 >/dev/null 2>&1 & echo $!")
+	daemon := p.number()
+	t.Cleanup(func() { _ = syscall.Kill(daemon, syscall.SIGKILL) })
+	p.want(exitOK)
+	if !runs(daemon) {
+		t.Error("the daemon was stopped")
+	}
+}

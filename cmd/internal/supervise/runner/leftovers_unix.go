@@ -1,0 +1,69 @@
+//go:build unix
+
+package runner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
+	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
+)
+
+// leftovers describes the processes that remain in the group of a command that has succeeded. They
+// are work that the command has forgotten to wait for, so they keep the lock.
+type leftovers struct {
+	exitedAt time.Duration
+	keptLock bool // They have postponed the release.
+	reported bool
+}
+
+// awaitLeftovers postpones the release while the command's group has a process. It stops those of a
+// server instead, because nothing checks their health.
+func (s *supervisor) awaitLeftovers() {
+	const patience = 3 * time.Second
+	waited := leaseclock.Now() - s.leftovers.exitedAt
+	if waited < machine.Spread { // A daemon may be about to leave the group.
+		return
+	}
+	members := s.groupMembers()
+	if len(members) == 0 { // One search can miss a process whose parent exits meanwhile.
+		members = s.groupMembers()
+	}
+	switch {
+	case len(members) == 0:
+		return
+	case s.common.cfg.IsServer:
+		s.common.post(machine.Event{Kind: machine.Stop})
+		return
+	case waited >= patience && !s.leftovers.reported:
+		s.leftovers.reported = true
+		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; "+
+			`end the script with "wait", or start a daemon with "setsid"`, describeProcesses(members)))
+	}
+	s.leftovers.keptLock = true
+	s.common.post(machine.Event{Kind: machine.InUse})
+}
+
+func (s *supervisor) groupMembers() []procStat {
+	group := s.guard.group
+	processes, _ := descendants(group.ID, group.Guard)
+	return slices.DeleteFunc(processes, func(p procStat) bool { return p.pgrp != group.ID })
+}
+
+// describeProcesses names the first few processes.
+func describeProcesses(processes []procStat) string {
+	const maxNames = 5
+	var names []string
+	for _, p := range processes[:min(len(processes), maxNames)] {
+		name := cmp.Or(strings.TrimSpace(readProc(p.pid, "comm")), "a process")
+		names = append(names, fmt.Sprintf("%s (pid %d)", name, p.pid))
+	}
+	if len(processes) > maxNames {
+		names = append(names, fmt.Sprint(len(processes)-maxNames, " more"))
+	}
+	return strings.Join(names, ", ")
+}
