@@ -126,6 +126,7 @@ func (cl *cluster) tryStart(name string, change func(*Config)) (*Node, error) {
 	return cl.hosts.Start(name, func(in hidden.Inputs) (*Node, error) {
 		cfg := insecureConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL = name, cl.peers, cl.ttl
+		cfg.NoStateDir = cl.noStateDirs
 		isFounder := !cl.noStateDirs && cfg.isListed()
 		if isFounder {
 			cfg.StateDir, in.Disk = testbed.MemoryPath, cl.disk(name)

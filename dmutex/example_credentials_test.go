@@ -42,9 +42,12 @@ func issue(uri *url.URL) (ca, cert, key []byte) {
 }
 
 func ExampleSecret() {
-	secret := rand.Text() + rand.Text() // A real program reads the one secret of its cluster.
+	secret := rand.Text() + rand.Text()   // A real program reads the one secret of its cluster.
+	state, _ := os.MkdirTemp("", "state") // A real program uses a directory that survives a reboot.
+	defer os.RemoveAll(state)
 	n, err := dmutex.Start(dmutex.Config{
 		Peers:       []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}}, // A real cluster lists all members here.
+		StateDir:    state,
 		Credentials: dmutex.Secret(secret),
 	})
 	if err != nil {
@@ -71,8 +74,11 @@ func ExampleKeyDir() {
 		_ = os.WriteFile(filepath.Join(dir, name), text, 0o600)
 	}
 
+	state, _ := os.MkdirTemp("", "state") // A real program uses a directory that survives a reboot.
+	defer os.RemoveAll(state)
 	n, err := dmutex.Start(dmutex.Config{
 		Peers:       []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}}, // A real cluster lists all members here.
+		StateDir:    state,
 		Credentials: dmutex.KeyDir(dir),
 	})
 	if err != nil {
@@ -106,8 +112,11 @@ func ExampleCertificates() {
 		}
 		return dmutex.Identity{}, errors.New("it belongs to another service")
 	}
+	state, _ := os.MkdirTemp("", "state") // A real program uses a directory that survives a reboot.
+	defer os.RemoveAll(state)
 	n, err := dmutex.Start(dmutex.Config{
 		Peers:       []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}}, // A real cluster lists all members here.
+		StateDir:    state,
 		Credentials: dmutex.Certificates(fleet, identify),
 	})
 	if err != nil {

@@ -141,6 +141,9 @@ func (n *Core) handleMembership(m *Message) {
 		if p.directory == 0 || p.failed { // R44: members of different lists refuse each other.
 			n.env.setMismatch(p, true)
 		}
+		if n.env.latest().Fixed() && m.Membership.Configuration.Fixed() {
+			n.member.yieldToOtherList()
+		}
 	case m.Membership.Kind != membership.Hello:
 		// A HelloReply may be the response to a KeepAlive, so it must not cause another KeepAlive.
 	case !n.env.isUp(p) && n.env.latest().Has(m.sender()) && m.Version == n.env.latest().Version && m.Version > 0:

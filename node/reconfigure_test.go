@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/node/lab/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -725,6 +726,39 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 		if err := c.nodes["a"].SetPeers(c.clock("a"), letters(4), nil); !errors.Is(err, ErrFixedList) {
 			t.Errorf("SetPeers returns %v, want %v", err, ErrFixedList)
 		}
+	}
+}
+
+// A rolling deploy grows a fixed list from three members to five. The quorums {b, c} and {a, d, e} of
+// the two lists do not intersect.
+func TestR44_StoryOfTwoLists(t *testing.T) {
+	overlaps := func(bug string) (overlap bool) {
+		c := readyCluster(t, 3, func(cfg *Config) { mutant.Enable(cfg, bug) })
+		c.lockWith("b", lockL, CallOptions{LongHold: true})
+		c.run(oneT)
+		c.change = func(cfg *Config) { cfg.Members = letters(5); mutant.Enable(cfg, bug) }
+		for _, name := range []string{"d", "e", "a"} {
+			c.start(name)
+			c.run(2 * oneT)
+		}
+		for range 20 {
+			c.lock("a", lockM)
+			c.run(oneT / 2)
+			overlap = overlap || c.nodes["a"].requester.table.holding+c.nodes["b"].requester.table.holding > 0
+		}
+		c.start("b")
+		c.start("c")
+		c.run(4 * oneT)
+		call := c.lock("e", lockL)
+		c.run(oneT)
+		c.mustAcquire("e", call)
+		return overlap
+	}
+	if overlaps("") {
+		t.Error("a lock is held while the lists differ")
+	}
+	if mutant.Instrumented() && !overlaps("OtherListIgnored") {
+		t.Error("the story does not catch the mutant")
 	}
 }
 

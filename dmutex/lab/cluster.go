@@ -315,6 +315,7 @@ func (c *Cluster) config(name string, in hidden.Inputs) dmutex.Config {
 	switch {
 	case c.opts.NoStateDirs:
 		cfg.StateDir = ""
+		cfg.NoStateDir = true
 	case !isClient && cfg.StateDir == "":
 		if c.disks[name] == nil {
 			c.disks[name] = new(testbed.MemoryDisk)

@@ -210,7 +210,7 @@ func TestEveryMutantIsListed(t *testing.T) {
 	listed["PromisedRecordsIgnored"], listed["EarlyBelowRecord"], listed["PromisedWithoutRoom"] = true, true, true
 	listed["RestsWithRequest"], listed["NotWoken"] = true, true
 	listed["ReclaimedUnderAnyVersion"], listed["ReclaimsOutlastVersion"] = true, true
-	listed["ReclaimedBesideOmittedGrants"] = true
+	listed["ReclaimedBesideOmittedGrants"], listed["OtherListIgnored"] = true, true
 	for _, f := range mutant.Names() {
 		if !listed[f] {
 			t.Errorf("%v: want it in findings or in scenarios", f)
