@@ -28,14 +28,14 @@ type lateListener struct {
 }
 
 // listenLate reserves the port at once if the system can do that, so that a second process fails
-// as it would if the address were present. If listen is nil, the system's sockets are used.
-func listenLate(addr *net.TCPAddr, listen func(network, address string) (net.Listener, error)) (*lateListener, error) {
-	l := &lateListener{addr: addr, listen: listen, closed: make(chan struct{})}
-	if listen != nil {
+// as it would if the address were present.
+func listenLate(addr *net.TCPAddr, cfg *PortConfig) (*lateListener, error) {
+	l := &lateListener{addr: addr, listen: cfg.Listen, closed: make(chan struct{})}
+	if cfg.Listen != nil {
 		return l, nil
 	}
 	l.listen = sockets.Listen
-	socket, err := sockets.ListenAhead("tcp", addr.String())
+	socket, err := cfg.Keeper.Wrap(sockets.ListenAhead)("tcp", addr.String())
 	switch {
 	case err == nil:
 		l.socket = socket

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"io"
+	"net"
 	"os"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/supervise/systemd"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
@@ -28,6 +31,33 @@ func dialSystemd(log logrus.FieldLogger) systemd.Notifier {
 		problem.Log(log.WithError(err), problem.Setup, "cannot notify systemd that the agent has started")
 	}
 	return n
+}
+
+// keepingHost is a Host whose ports stay open while systemd restarts the agent.
+type keepingHost struct {
+	Host
+
+	ports *systemd.Ports
+}
+
+func (h keepingHost) Listen(network, address string) (net.Listener, error) {
+	return h.ports.Keep(h.Host.Listen)(network, address)
+}
+
+func (h keepingHost) Start(cfg dmutex.Config) (*dmutex.Node, error) {
+	proxy.KeepPort(&cfg, h.ports.Keep)
+	return h.Host.Start(cfg)
+}
+
+// keepPorts lets systemd keep the ports that the agent opens from now on. The result frees those that
+// the agent does not use. systemd passes the ports only to the main process of a service.
+func (c *config) keepPorts(manager systemd.Notifier) (releaseUnused func()) {
+	if !manager.Connected() || !systemd.IsMainProcess() {
+		return func() {}
+	}
+	ports := systemd.InheritPorts(manager)
+	c.options.Host = keepingHost{Host: c.options.Host, ports: ports}
+	return ports.ReleaseUnused
 }
 
 // reportTo notifies systemd that the agent has started. It then keeps the status of the service

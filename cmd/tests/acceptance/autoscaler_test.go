@@ -135,6 +135,7 @@ func (s *autoscaler) boot(member string) *instance {
 // admit runs the probe of the guide, without its pause. From then on, a member must stay ready.
 func (s *autoscaler) admit(in *instance) {
 	line, _, _ := strings.Cut(guideBlocks(s.cluster.t, "operating/FLEET.md", "sh probe"), "\n")
+	line = strings.Replace(line, "--unix-socket /run/dmutex/api.sock http://localhost", "127.0.0.1:7980", 1) // These hosts have no sockets.
 	if probe := s.cluster.program(s.shell(in.host, line), []string{in.node}); probe.wait() != 0 {
 		s.cluster.t.Fatal(probe.output())
 	}

@@ -3,7 +3,7 @@
 // clock by accident.
 //
 //	public type     hidden value     used by
-//	dmutex.Config   Inputs           package lab, to simulate a machine
+//	dmutex.Config   Inputs           package lab, to simulate a machine, and proxy.KeepPort
 //	dmutex.Remote   *client.Client   package lab, to simulate a caller's machine
 //	dmutex.Node     proxy.Target     the HTTP API, through proxy.Of
 package hidden

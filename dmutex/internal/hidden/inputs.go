@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/x/addrcache"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // Inputs lists what a node takes from its machine: the clocks, the network, the disk and
@@ -26,6 +27,8 @@ type Inputs struct {
 	// Listen and Dial replace the sockets below the TCP transport.
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
+	// Keeper lets the node's port outlive its process.
+	Keeper sockets.Keeper
 	// Transport replaces TCP. The node closes it.
 	Transport transport.Transport
 	// Gossip runs gossip over Transport. It is off by default, because no seed controls memberlist.

@@ -132,6 +132,9 @@ const (
 	// Another process listens on the API's port. The socket still works, and the agent opens the
 	// port once it is free. Find that process with `ss -tlnp`, because it can pose as the agent there.
 	PortTaken = "port_taken"
+	// The API's socket was deleted, and the agent cannot create it again. `/healthz` returns 503.
+	// Restart the agent, and exclude the socket's directory from cleanups.
+	SocketLost = "socket_lost"
 	// The cluster has credentials, but this API has neither a socket nor TLS. Any user of the machine
 	// can call it, or take its port during a restart. Add the socket to `api`; see
 	// docs/operating/ACCESS.md.
@@ -182,6 +185,11 @@ func addresses() []Kind {
 		Text:     "$self serves its API only on its socket, because another process listens on $fact",
 		Advice:   `stop that process, or choose another port in the setting "api"`,
 		Resolved: "the API listens on its port again",
+	}, {
+		Code:     SocketLost,
+		Text:     "$self has lost its API socket, so no new local caller reaches it",
+		Advice:   "restart it ($fact)",
+		Resolved: "the API has its socket again",
 	}, {
 		Code:   NoSocket,
 		Text:   "$self has no API socket, so every user of its machine can call it or pose as it",

@@ -17,6 +17,20 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return dialer.DialContext(ctx, network, address)
 }
 
+// ListenFunc is the type of [Listen].
+type ListenFunc = func(network, address string) (net.Listener, error)
+
+// Keeper wraps a ListenFunc, to keep its ports open for the next process.
+type Keeper func(ListenFunc) ListenFunc
+
+// Wrap calls k, or returns listen if k is nil.
+func (k Keeper) Wrap(listen ListenFunc) ListenFunc {
+	if k == nil {
+		return listen
+	}
+	return k(listen)
+}
+
 // Listen is like [net.Listen].
 func Listen(network, address string) (net.Listener, error) { return listen(network, address, control) }
 

@@ -111,6 +111,17 @@ def test_invalid_addresses(address):
         dmutex.Client(address).lock("a")
 
 
+@pytest.mark.parametrize("address", ["localhost:7980", "192.0.2.1:7980", "http://a:1,b:1"])
+def test_a_token_is_not_sent_unencrypted_by_default(address):
+    with pytest.raises(ValueError, match="unencrypted.*or http://"):
+        dmutex.Client(address, token="t").lock("a")
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1:7980", "[::1]:7980", ":7980", "http://localhost:7980"])
+def test_a_token_may_be_sent_to_loopback_or_on_request(address):
+    assert dmutex.Client(address, token="t").lock("a")
+
+
 def test_password_in_an_address_is_not_shown():
     with pytest.raises(ValueError, match="API token") as raised:
         dmutex.Client("https://me:hunter2@a:1").lock("a")

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path"
 	"strings"
+
+	"github.com/treequorum/dmutex/transport/x/advice"
 )
 
 const (
@@ -81,7 +83,7 @@ func ParseSocket(text string) (string, error) {
 		return "", fmt.Errorf("the path %s is too long for a socket: choose one of at most %d bytes",
 			text, maxSocketBytes)
 	}
-	return socket, nil
+	return socket, advice.CheckPath(text)
 }
 
 // DefaultSocket returns [SystemSocket] if its directory exists, and otherwise the socket of this

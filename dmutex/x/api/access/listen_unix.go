@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -29,28 +30,9 @@ const (
 //
 // The socket remains after Close, so that no other user can take its name. ListenSocket also leaves
 // the file PATH.lock, which excludes a second listener.
-func ListenSocket(path string) (net.Listener, error) {
-	l, err := listenSocket(path)
-	if err != nil {
-		return nil, fmt.Errorf("cannot listen on the socket %s: %w", path, err)
-	}
-	return l, nil
-}
-
-func listenSocket(path string) (*socketListener, error) {
-	if err := CheckSocket(path); err != nil {
-		return nil, err
-	}
-	if err := makeSocketDir(path); err != nil {
-		return nil, err
-	}
-	lock, err := lockFile(path + lockSuffix)
-	if err != nil {
-		return nil, err
-	}
-	l := &socketListener{path: path, lock: lock}
-	if err := l.replace(path + draftSuffix); err != nil {
-		_ = l.unlock()
+func ListenSocket(path string) (Socket, error) {
+	l := &socketListener{path: path}
+	if err := l.Restore(); err != nil {
 		return nil, err
 	}
 	return l, nil
@@ -163,27 +145,70 @@ func openLockFile(path string) (*os.File, error) {
 
 // socketListener is the listener of [ListenSocket].
 type socketListener struct {
-	*net.UnixListener
-
 	path string
-	lock *os.File
+
+	mu     sync.Mutex
+	socket *net.UnixListener
+	file   fs.FileInfo // The file of socket.
+	lock   *os.File
+	closed bool
 }
 
-// replace listens under the name draft, and then renames that socket to l.path.
-func (l *socketListener) replace(draft string) (err error) {
-	if conn, err := net.Dial("unix", l.path); err == nil { //nolint:noctx // It does not block.
-		_ = conn.Close()
-		return errInUse
+// Restore implements [Socket].
+func (l *socketListener) Restore() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if file, err := os.Lstat(l.path); l.closed || err == nil && os.SameFile(file, l.file) {
+		return nil
 	}
-	_ = os.Remove(draft) // If a socket remains there, listenPrivately fails.
-	if l.UnixListener, err = listenPrivately(draft); err != nil {
-		return err
-	}
-	if err := os.Rename(draft, l.path); err != nil {
-		_ = l.UnixListener.Close()
-		return err
+	l.unlock() // The lock file may have been deleted too.
+	if err := l.listen(); err != nil {
+		l.unlock()
+		return fmt.Errorf("cannot listen on the socket %s: %w", l.path, err)
 	}
 	return nil
+}
+
+// listen creates a new socket, and closes the previous one.
+func (l *socketListener) listen() (err error) {
+	if err := CheckSocket(l.path); err != nil {
+		return err
+	}
+	if err := makeSocketDir(l.path); err != nil {
+		return err
+	}
+	if l.lock, err = lockFile(l.path + lockSuffix); err != nil {
+		return err
+	}
+	socket, err := replaceSocket(l.path)
+	if err != nil {
+		return err
+	}
+	if l.socket != nil {
+		_ = l.socket.Close() // Nobody can connect to it.
+	}
+	l.socket = socket
+	l.file, _ = os.Lstat(l.path) // After an error, the next Restore starts over.
+	return nil
+}
+
+// replaceSocket listens under the name of a draft, and then renames that socket to path.
+func replaceSocket(path string) (*net.UnixListener, error) {
+	if conn, err := net.Dial("unix", path); err == nil { //nolint:noctx // It does not block.
+		_ = conn.Close()
+		return nil, errInUse
+	}
+	draft := path + draftSuffix
+	_ = os.Remove(draft) // If a socket remains there, listenPrivately fails.
+	socket, err := listenPrivately(draft)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Rename(draft, path); err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	return socket, nil
 }
 
 // listenPrivately sets the mode of a new socket before it listens. [net.Listen] would accept
@@ -218,8 +243,12 @@ func listenPrivately(path string) (*net.UnixListener, error) {
 
 // Accept returns a [*Conn].
 func (l *socketListener) Accept() (net.Conn, error) {
-	socket, err := l.AcceptUnix()
-	if err != nil {
+	listener := l.current()
+	socket, err := listener.AcceptUnix()
+	switch {
+	case err != nil && listener != l.current():
+		return l.Accept()
+	case err != nil:
 		return nil, err
 	}
 	conn := &Conn{Conn: socket, UID: UnknownUID}
@@ -232,16 +261,26 @@ func (l *socketListener) Accept() (net.Conn, error) {
 // Addr returns the final name of the socket.
 func (l *socketListener) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: l.path} }
 
+func (l *socketListener) current() *net.UnixListener {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.socket
+}
+
 // Close stops listening, and lets the next listener start.
 func (l *socketListener) Close() error {
-	if err := l.UnixListener.Close(); err != nil {
-		return err
-	}
-	return l.unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer l.unlock()
+	l.closed = true
+	return l.socket.Close()
 }
 
 // unlock unlocks the file explicitly, because a child that is being started shares its descriptor.
-func (l *socketListener) unlock() error {
-	_ = unix.Flock(int(l.lock.Fd()), unix.LOCK_UN)
-	return l.lock.Close()
+func (l *socketListener) unlock() {
+	if l.lock != nil {
+		_ = unix.Flock(int(l.lock.Fd()), unix.LOCK_UN)
+		_ = l.lock.Close()
+		l.lock = nil
+	}
 }

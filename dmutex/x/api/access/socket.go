@@ -36,3 +36,11 @@ type DeniedError struct {
 }
 
 func (e *DeniedError) Error() string { return e.Message }
+
+// Socket is the listener of [ListenSocket].
+type Socket interface {
+	net.Listener
+	// Restore creates the socket's file again if it was deleted or replaced, as by a cleanup of its
+	// directory. After an error, no new caller can connect.
+	Restore() error
+}

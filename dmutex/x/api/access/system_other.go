@@ -24,7 +24,7 @@ func IsSystemDirForeign() bool { return false }
 func CheckSocket(string) error { return errors.ErrUnsupported }
 
 // ListenSocket fails on this operating system.
-func ListenSocket(string) (net.Listener, error) { return nil, errors.ErrUnsupported }
+func ListenSocket(string) (Socket, error) { return nil, errors.ErrUnsupported }
 
 // DialSocket fails on this operating system.
 func DialSocket(context.Context, string) (net.Conn, error) { return nil, errors.ErrUnsupported }

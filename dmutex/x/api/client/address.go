@@ -160,6 +160,11 @@ func portAddress(item string, cfg *Config, creds *credentials) (*address, error)
 		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host[:port][/path], "+
 			"or be the absolute path of a socket, like %s", item, access.SystemSocket)
 	}
+	isImplicit := a.scheme == "http" && !strings.Contains(item, "://")
+	if isImplicit && cfg.Token+cfg.TokenFile != "" && !isLoopback(a.host) {
+		return nil, fmt.Errorf("the API token would be sent unencrypted to %[1]s: write https://%[1]s, "+
+			"or http://%[1]s if you trust that network and all users of that machine", a.hostPort)
+	}
 	a.creds = creds
 	a.connect = cfg.Dial
 	a.isName = true
@@ -177,6 +182,13 @@ func portAddress(item string, cfg *Config, creds *credentials) (*address, error)
 	}
 	a.transport = a.newTransport()
 	return a, nil
+}
+
+// isLoopback reports whether a host is an IP address that only reaches this machine. The name
+// "localhost" is none, because any user can listen on those of its addresses that the agent does not use.
+func isLoopback(host string) bool {
+	ip, _ := netip.ParseAddr(host) // The zero value is neither kind.
+	return ip.IsLoopback() || ip.IsUnspecified()
 }
 
 // newTransport returns a transport that ignores the proxy settings of the environment, because a

@@ -73,6 +73,7 @@ type entry struct {
 	text        string // the part of the description that all occurrences share
 	summary     string // a short description, if text is not suitable as one
 	detail      string // the part that only applies to the last occurrence
+	quote       string // the end of the description that a caller's work has produced; it may contain a secret
 	reason      string // the part of the detail that must be equal for entries to be merged
 	request     string // the ID of a request, if a later event about that request may replace the entry
 	code        string // the code of a problem or an incident
@@ -166,7 +167,7 @@ func (h *History) newestFirst() []*entry {
 }
 
 // entries returns the entries of the last hour, most recent first.
-func (h *History) entries() []wire.HistoryEntry {
+func (h *History) entries(withQuotes bool) []wire.HistoryEntry {
 	entries := []wire.HistoryEntry{}
 	for _, e := range h.newestFirst() {
 		age := time.Since(e.last)
@@ -174,6 +175,9 @@ func (h *History) entries() []wire.HistoryEntry {
 			break
 		}
 		text := e.text + e.detail
+		if withQuotes {
+			text += e.quote
+		}
 		if e.count > 1 {
 			text += fmt.Sprintf(", %d times in %v", e.count, status.Duration(e.last.Sub(e.first)))
 		}
@@ -190,13 +194,16 @@ func (h *History) entries() []wire.HistoryEntry {
 	return entries
 }
 
-// LastHour returns the entries and the spans of the last hour.
-func (h *History) LastHour() wire.History {
-	return wire.History{
-		Entries: h.entries(),
-		Uptime:  status.Duration(time.Since(h.started)),
-		Spans:   h.timeline.lastHour(time.Now()),
+// LastHour returns the entries and the spans of the last hour. Quotes are the texts that the work of
+// callers has produced, such as the error of a job.
+func (h *History) LastHour(withQuotes bool) wire.History {
+	spans := h.timeline.lastHour(time.Now())
+	if !withQuotes {
+		for i := range spans {
+			spans[i].Detail = ""
+		}
 	}
+	return wire.History{Entries: h.entries(withQuotes), Uptime: status.Duration(time.Since(h.started)), Spans: spans}
 }
 
 // Follow makes the history record the events of a node, until the node stops. Call it once, right
@@ -239,7 +246,7 @@ func (h *History) Note(e *status.Event) {
 		last:    time.Now(),
 		summary: shorten(e.Message),
 		text:    shorten(text),
-		detail:  shorten(details(fieldsOf(e))),
+		quote:   shorten(details(fieldsOf(e))),
 		warning: e.Kind == status.EventWarning,
 	})
 }
@@ -298,7 +305,8 @@ func (h *History) lost(e *status.Event) {
 		last:    e.Time,
 		summary: summarize(e, "lost on"),
 		text:    fmt.Sprintf("lock %q was lost on %s", e.Lock, e.Host),
-		detail:  ": " + explain.Loss(e.Reason, e.By, e.Unrenewed, e.Diagnosis, e.Missing) + explanation(e),
+		detail:  ": " + explain.Loss(e.Reason, e.By, e.Unrenewed, e.Diagnosis, e.Missing),
+		quote:   explanation(e),
 		reason:  reason,
 		warning: true,
 	})
@@ -450,7 +458,6 @@ func (h *History) leaseEnded(e *status.Event) {
 	if h.takeUnfinished(e) == nil && e.Node == h.self && !released {
 		return
 	}
-	detail := after(e.Held) + tokenOf(e) + explanation(e)
 	text := fmt.Sprintf("%s: the lease of %s %s", subjectOf(e), holderOf(e), describeEnd(e))
 	lost := !released && e.Reason != reasonUnknown
 	failed := e.Job == status.JobFailed
@@ -458,7 +465,8 @@ func (h *History) leaseEnded(e *status.Event) {
 		last:    e.Time,
 		summary: summarizeEnd(e),
 		text:    text,
-		detail:  detail,
+		detail:  after(e.Held) + tokenOf(e),
+		quote:   explanation(e),
 		reason:  e.RequestID,
 		warning: lost || failed,
 	})
@@ -522,7 +530,8 @@ func (h *History) released(e *status.Event) {
 	released := entry{
 		last:    e.Time,
 		summary: summarizeEnd(e),
-		detail:  after(e.Held) + explanation(e),
+		detail:  after(e.Held),
+		quote:   explanation(e),
 		reason:  e.Detail,
 		warning: e.Job == status.JobFailed,
 	}

@@ -25,7 +25,7 @@ import (
 // seen returns the text of each entry on its own line, most recent first.
 func (h *History) seen() string {
 	var lines []string
-	for _, e := range h.entries() {
+	for _, e := range h.entries(true) {
 		lines = append(lines, e.Text)
 	}
 	return strings.Join(lines, "\n")
@@ -170,7 +170,7 @@ func TestHistoryMergesOnlyEqualReasons(t *testing.T) {
 			e.Time = time.Now()
 			events.record(e)
 		}
-		if len(events.entries()) != test.entries {
+		if len(events.entries(true)) != test.entries {
 			t.Errorf("%s: got\n%s\nwant %d entries", name, events.seen(), test.entries)
 		}
 	}
@@ -201,7 +201,7 @@ func TestHistoryShowsEachRunOfAJob(t *testing.T) {
 			all.Wait()
 			time.Sleep(5 * time.Second)
 			var got []string
-			for _, e := range h.entries() {
+			for _, e := range h.entries(true) {
 				if e.Summary == "x failed on n01" || e.Summary == "x succeeded on n01" {
 					got = append(got, slices.Repeat(strings.Fields(e.Summary)[1:2], e.Count)...)
 				}
@@ -233,7 +233,7 @@ func TestHistoryMergesRepeatedEntries(t *testing.T) {
 		for i := range 2 * MaxEntries {
 			events.record(status.Event{Kind: status.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i), RequestID: fmt.Sprint(i)})
 		}
-		if got := events.entries(); len(got) != MaxEntries || got[len(got)-1].Text != "b is down" {
+		if got := events.entries(true); len(got) != MaxEntries || got[len(got)-1].Text != "b is down" {
 			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], MaxEntries)
 		}
 		time.Sleep(historySpan + time.Second)
@@ -301,7 +301,7 @@ x is held by c (c:80), fencing token 7, acquired 1h0m0s earlier`
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 	var summaries []string
-	for _, e := range h.entries() {
+	for _, e := range h.entries(true) {
 		summaries = append(summaries, e.Summary)
 	}
 	wantSummaries := []string{
@@ -319,7 +319,7 @@ func TestHistoryTakesNoResultFromADetail(t *testing.T) {
 		for _, kind := range []status.EventKind{status.EventReleased, status.EventLeaseEnded} {
 			h := &History{self: "a"}
 			h.record(status.Event{Time: time.Now(), Kind: kind, Lock: "x", Node: "b", Host: "b", RequestID: "1", Reason: "released", Detail: detail})
-			got := h.LastHour()
+			got := h.LastHour(true)
 			hasJob := slices.ContainsFunc(got.Spans, func(s wire.Span) bool { return s.Job != "" })
 			if e := got.Entries[0]; e.Summary != "x released by b" || e.Warning || hasJob {
 				t.Errorf("%s with the detail %q: got %+v", kind, detail, got)

@@ -96,7 +96,7 @@ func TestTimelineAdmitsOmittedLeases(t *testing.T) {
 			_ = lease.Unlock()
 		}
 		time.Sleep(2 * omissionDelay)
-		spans := h.LastHour().Spans
+		spans := h.LastHour(true).Spans
 		if i := slices.IndexFunc(spans, func(s wire.Span) bool { return s.Ongoing }); i >= 0 {
 			t.Errorf("%+v has not ended", spans[i])
 		}

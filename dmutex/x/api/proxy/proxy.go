@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/x/sockets"
 )
 
 // MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
@@ -53,6 +54,11 @@ var ErrSuspended = errors.New("the lease was saved for the node's next process")
 
 // Of returns the Target of a *dmutex.Node.
 func Of(node hidden.Owner[Target]) Target { return *hidden.Pointer(node) }
+
+// KeepPort makes the node of a *dmutex.Config open its port through a keeper.
+func KeepPort(cfg hidden.Owner[hidden.Inputs], keeper sockets.Keeper) {
+	hidden.Pointer(cfg).Keeper = keeper
+}
 
 // Target is the node behind a proxy. It acquires locks on behalf of other processes. Its methods are
 // safe for concurrent use.

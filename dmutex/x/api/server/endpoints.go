@@ -18,10 +18,13 @@ const (
 	maxPortPause   = 4 * time.Second
 )
 
+// socketCheckInterval is the time between two checks that the socket's file exists.
+const socketCheckInterval = time.Second
+
 // Listeners are the open endpoints of an API.
 type Listeners struct {
 	// Socket is nil if the API has no socket.
-	Socket net.Listener
+	Socket access.Socket
 	// Port is nil if the API has no port, or if another process has taken the port.
 	Port net.Listener
 
@@ -74,6 +77,7 @@ func (s *Server) ServeAll(l *Listeners) error {
 	defer close(returned)
 	results := make(chan error, 2)
 	go func() { results <- s.Serve(l.Socket) }()
+	go s.keepSocket(l.Socket, returned)
 	if l.endpoints.Port != "" {
 		go func() {
 			if port := s.awaitPort(l, returned); port != nil {
@@ -82,6 +86,20 @@ func (s *Server) ServeAll(l *Listeners) error {
 		}()
 	}
 	return <-results
+}
+
+// keepSocket restores the socket's file until canceled is closed. The agent is unhealthy while that
+// fails, because systemd or a container runtime creates the directory anew at a restart.
+func (s *Server) keepSocket(socket access.Socket, canceled <-chan struct{}) {
+	for !async.Wait(socketCheckInterval, canceled) {
+		err := socket.Restore()
+		switch wasLost := s.socketIsLost.Swap(err != nil); {
+		case err != nil:
+			s.cfg.Node.Report(problem.SocketLost, err.Error())
+		case wasLost:
+			s.cfg.Node.Resolve(problem.SocketLost)
+		}
+	}
 }
 
 // awaitPort returns the listener of the port, or nil if canceled is closed before the port is free.

@@ -126,7 +126,7 @@ func withFakeNode(t *testing.T, f func(t *testing.T, s *stubbedServer)) {
 		s := &stubbedServer{t: t, clock: newClock(), node: &fakeNode{}}
 		a := serveAgent(listen(t, lab.NewTCPNetwork(1, "n01").Machine("n01"), apiPort), Config{
 			Node: s.node, Clock: s.clock, Log: quietLog(),
-			History: func() wire.History {
+			History: func(bool) wire.History {
 				return wire.History{Entries: []wire.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}}}
 			},
 		})

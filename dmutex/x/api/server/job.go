@@ -96,9 +96,23 @@ func (s *Server) listJobs(ctx context.Context, query url.Values) (list wire.JobL
 	}
 	jobs, err := s.readJobs(ctx, query)
 	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
+	if callerOf(ctx).statusOnly {
+		removeDetails(jobs)
+	}
 	list.Attention = problem.OfJobs(jobs)
 	list.Jobs, list.Omitted = truncate(jobs, limit)
 	return list, err
+}
+
+// removeDetails removes the texts that the runs have produced, because an error may contain a secret.
+func removeDetails(jobs []status.Job) {
+	for i := range jobs {
+		job := &jobs[i]
+		job.LastSuccess.Detail = ""
+		for k := range job.Runs {
+			job.Runs[k].Detail = ""
+		}
+	}
 }
 
 // readJobs reads the job that the parameter name selects, or all jobs without that parameter.

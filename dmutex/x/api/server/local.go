@@ -14,7 +14,7 @@ import (
 
 // This file has the permissions of callers without an API token. The mode of the API's socket
 // admits a user, and the kernel reports who that is. A port proves nothing about its callers, so
-// beside a socket they may only see the status.
+// beside a socket they may only see the status, without the texts that the work of callers has produced.
 
 // statusOnlyShare is the share of all callers that may only see the status. No prefix of a token
 // has a control character.

@@ -44,6 +44,8 @@ func (l *fakeSocket) Accept() (net.Conn, error) {
 	return &access.Conn{Conn: conn, UID: int(l.uid.Load())}, nil
 }
 
+func (*fakeSocket) Restore() error { return nil }
+
 type dialFunc = func(context.Context, string, string) (net.Conn, error)
 
 func (l *fakeSocket) as(uid int) dialFunc {
@@ -55,7 +57,7 @@ func (l *fakeSocket) as(uid int) dialFunc {
 
 // addSocket serves a socket beside the agent's port. The function listenPort may be nil.
 func (c *cluster) addSocket(listenPort func() (net.Listener, error)) *fakeSocket {
-	c.server.cfg.History = func() wire.History { return wire.History{} }
+	c.server.cfg.History = func(bool) wire.History { return wire.History{} }
 	c.server.cfg.Metrics = http.RedirectHandler("/", http.StatusFound)
 	socket := &fakeSocket{testListener: c.listen("n01", apiPort+1)}
 	listeners := &Listeners{Socket: socket, listenPort: listenPort}

@@ -118,7 +118,7 @@ func (c *cluster) access(request, name string, tokens ...string) (got string) {
 
 func TestEachRouteIsRefusedOutsideItsRoleAndPrefix(t *testing.T) {
 	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
-		c.server.cfg.History, c.server.cfg.Metrics = func() wire.History { return wire.History{} }, http.RedirectHandler("/", http.StatusFound)
+		c.server.cfg.History, c.server.cfg.Metrics = func(bool) wire.History { return wire.History{} }, http.RedirectHandler("/", http.StatusFound)
 		global, limited, replaced := tokensOf("", "1"), tokensOf("billing/", "2"), tokensOf("billing/", "3")
 		c.server.SetTokens(replaced...)
 		c.server.SetTokens(slices.Concat(global, limited)...)

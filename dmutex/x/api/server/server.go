@@ -66,9 +66,9 @@ type Config struct {
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
 	Metrics http.Handler
-	// History returns the agent's last hour, without Node. If it is nil, GET /v1/events
-	// fails.
-	History func() wire.History
+	// History returns the agent's last hour, without Node. Quotes are the texts that the work of
+	// callers has produced. If History is nil, GET /v1/events fails.
+	History func(withQuotes bool) wire.History
 	// Tokens lists the API tokens, one of which a request must carry, unless the list is empty.
 	Tokens []string
 	// Certificate returns the current certificate of the API. If it is nil, the API does not use
@@ -86,15 +86,16 @@ type Config struct {
 
 // Server is the HTTP API of one node.
 type Server struct {
-	cfg        Config
-	http       limitedServer
-	routes     []route
-	auth       *authenticator
-	leases     *leaseTable
-	unadmitted *permits // The new requests that the node has not admitted, by prefix.
-	pools      *pools
-	cache      *inspectionCache
-	liveness   liveness
+	cfg          Config
+	http         limitedServer
+	routes       []route
+	auth         *authenticator
+	leases       *leaseTable
+	unadmitted   *permits // The new requests that the node has not admitted, by prefix.
+	pools        *pools
+	cache        *inspectionCache
+	liveness     liveness
+	socketIsLost atomic.Bool
 
 	exitMonitors atomic.Int64 // The number of leases that wait for the exit of a process.
 
@@ -166,13 +167,16 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request, _ string) {
 	s.cfg.Metrics.ServeHTTP(w, r)
 }
 
-// health serves GET /healthz. It responds with 503 if the node hangs and must be restarted.
+// health serves GET /healthz. It responds with 503 if the agent must be restarted.
 func (s *Server) health(w http.ResponseWriter, _ *http.Request, _ string) {
-	if s.liveness.hangs() {
+	switch {
+	case s.liveness.hangs():
 		writeJSON(w, http.StatusServiceUnavailable, readiness{Status: "the node hangs"})
-		return
+	case s.socketIsLost.Load():
+		writeJSON(w, http.StatusServiceUnavailable, readiness{Status: "the socket is lost"})
+	default:
+		writeJSON(w, http.StatusOK, readiness{Status: "ok"})
 	}
-	writeJSON(w, http.StatusOK, readiness{Status: "ok"})
 }
 
 // ready serves GET /readyz. It responds with 503 while dmutex.Node.Ready returns an error. The

@@ -134,12 +134,12 @@ func (s *Server) inspectCached(ctx context.Context, lock string) (status.Cluster
 }
 
 // getHistory serves GET /v1/events.
-func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (wire.History, error) {
+func (s *Server) getHistory(ctx context.Context, query url.Values, _ string) (wire.History, error) {
 	if s.cfg.History == nil {
 		return wire.History{}, errNoSuchPath()
 	}
 	limit, err := parseLimit(query)
-	history := s.cfg.History()
+	history := s.cfg.History(!callerOf(ctx).statusOnly)
 	history.Node = s.cfg.Node.Status().Name
 	history.Entries, history.Omitted = truncate(history.Entries, limit)
 	return history, err

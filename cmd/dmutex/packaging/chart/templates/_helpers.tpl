@@ -10,7 +10,7 @@
 
 {{/* The address of the API, as callers pass it in DMUTEX_API. */}}
 {{- define "dmutex.api" -}}
-{{ if .Values.api.tls }}https://{{ end }}{{ include "dmutex.host" . }}:7980
+http{{ if .Values.api.tls }}s{{ end }}://{{ include "dmutex.host" . }}:7980
 {{- end }}
 
 {{/* The beginning of each identity in a certificate from cert-manager. */}}

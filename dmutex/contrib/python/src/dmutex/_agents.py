@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _socket
 import contextlib
+import ipaddress
 import json
 import math
 import os
@@ -89,6 +90,14 @@ def _parse_address(item: str) -> _Address:
                      "or https://host[:port][/path], or be the absolute path of a socket")
 
 
+def _is_loopback(host: str) -> bool:
+    """Report whether a host is an IP address that only reaches this machine, unlike "localhost"."""
+    with contextlib.suppress(ValueError):
+        ip = ipaddress.ip_address(host)
+        return ip.is_loopback or ip.is_unspecified
+    return False
+
+
 class Agents:
     """The agents of one cluster. It holds no connection and no mutex, so it survives a fork."""
 
@@ -108,6 +117,11 @@ class Agents:
             raise ValueError(f"only some of the addresses {api!r} use TLS, so the API token would "
                              "be sent unencrypted: write https:// before each one")
         self._secure = "https" in schemes
+        for h in self._hosts if (token or token_file) and not self._secure else ():
+            if not h.scheme and not _is_loopback(h.host):
+                raise ValueError(f"the API token would be sent unencrypted to {h.authority}: "
+                                 f"write https://{h.authority}, or http://{h.authority} "
+                                 "if you trust that network and all users of that machine")
         self._token = token
         self._token_file = token_file
         self._ca_file = ca_file
