@@ -1,6 +1,9 @@
 package node
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // dropsBetween returns a filter that drops all messages from one node to another.
 func dropsBetween(from, to string) func(*Message) verdict {
@@ -25,6 +28,31 @@ func TestR73_HolderSurvivesTheDeathOfAWaiter(t *testing.T) {
 	c.run(3 * oneT)
 	if c.mustAcquire("a", call); c.event("a", EventLost, call) != nil {
 		t.Error("a has lost the lock, although a and c were up")
+	}
+}
+
+// The members of the path first hear of a Request at different times, on a link that is almost too slow
+// for movable grants.
+func TestR73_GrantsOfDifferentAgesStillBeginALease(t *testing.T) {
+	for _, stagger := range []Duration{oneT / 6, oneT / 4} {
+		c := readyCluster(t, 15, nil)
+		c.delay = 3 * oneT / 40
+		c.run(oneT)
+		var asked []string
+		began := c.now
+		c.filter = func(m *Message) verdict {
+			if m.Type == MsgRequest && m.To != m.From && !slices.Contains(asked, m.To) {
+				if c.now < began.Add(Duration(len(asked))*stagger) {
+					return drop
+				}
+				asked = append(asked, m.To)
+			}
+			return pass
+		}
+		call := c.lock("o", lockL)
+		if c.run(3 * oneT); c.event("o", EventAcquired, call) == nil {
+			t.Errorf("with a stagger of %v, the call still waits", stagger)
+		}
 	}
 }
 

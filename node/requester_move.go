@@ -6,7 +6,7 @@ package node
 // permitsMovable reports whether a Request lets a member give a movable grant. On a slow link, such a
 // grant could be too old when it arrives.
 func (rq *requester) permitsMovable(r *request, p *peer) bool {
-	isSlow := r.progress[p.id].tooOld || p.roundTrip >= rq.env.timingOf(r).treeVoteValidity/2
+	isSlow := r.progress[p.id].tooOld || p.roundTrip >= rq.slowRoundTrip(r)
 	return r.state == requestWaiting && !isSlow
 }
 
@@ -42,11 +42,26 @@ func (rq *requester) acceptsGrant(r *request, pr *progress, m *Message) bool {
 }
 
 // dropOldGrants forgets the movable grants with which a waiter may no longer begin a lease (R73).
-// R16 requests them again.
+// It then also forgets those that may be too old when the new ones arrive. Otherwise the grants could
+// take turns at being too old for ever.
 func (rq *requester) dropOldGrants(r *request) {
 	for i := range r.progress {
-		if pr := &r.progress[i]; pr.usableUntil <= rq.env.now {
-			pr.number = 0
+		if pr := &r.progress[i]; pr.number != 0 && pr.usableUntil <= rq.env.now {
+			r.dropGrantsUntil(rq.env.now.Add(rq.slowRoundTrip(r)))
+			return
 		}
 	}
 }
+
+// dropGrantsUntil forgets the grants with which no lease may begin after a time, and requests them again.
+func (r *request) dropGrantsUntil(t Instant) {
+	for i := range r.progress {
+		if pr := &r.progress[i]; pr.number != 0 && pr.usableUntil <= t {
+			pr.number = 0
+			pr.resend = true
+		}
+	}
+}
+
+// slowRoundTrip returns the round trip from which a request permits no movable grant.
+func (rq *requester) slowRoundTrip(r *request) Duration { return rq.env.timingOf(r).treeVoteValidity / 2 }

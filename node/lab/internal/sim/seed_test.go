@@ -75,6 +75,8 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		45619607: "kinds",      // The checker examined the view of a resumed process before its core had run.
 		47004111: "orderly",    // A route became slower just before the last vote of a new lease expired (R19).
 
+		1799440074: "distant --small", // The movable grants of a waiter took turns at being too old (R73).
+
 		245805070130994: "cached", // The checker ignored that a voter was removed during the last partition.
 
 		1798759459423923: "slow",     // A waiter whose TTL had changed set its timer to a time in the past (R23).
