@@ -80,6 +80,7 @@ func (cl *cluster) settings(verb, name, peers string) func(*Config) {
 	log.SetOutput(&cl.log)
 	return func(c *Config) {
 		c.Name, c.Peers, c.Role, c.Logger, c.LeaseTTL = name, peersOf(peers), clientIf(verb == "client"), log, cl.ttl
+		c.NoStateDir = verb == "fixed"
 		c.inputs().Wall = func() time.Time { return time.Now().Add(wall) }
 		if verb == "found" || verb == "run" {
 			c.StateDir, c.inputs().Disk = cl.disk(name).Path(""), cl.disk(name)

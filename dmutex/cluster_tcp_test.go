@@ -169,6 +169,7 @@ func startOnSockets(t testing.TB, name string, peers []Peer, change func(*Config
 	cfg := insecureConfig()
 	cfg.Name, cfg.Peers, cfg.LeaseTTL = name, peers, realTTL
 	change(&cfg)
+	cfg.NoStateDir = cfg.StateDir == ""
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)

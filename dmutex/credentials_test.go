@@ -62,7 +62,7 @@ func TestValidateCredentials(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := insecureConfig()
-			cfg.LeaseTTL = 3 * time.Second
+			cfg.LeaseTTL, cfg.NoStateDir = 3*time.Second, true
 			cfg.Name, cfg.Peers = "a", []Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}, {"c", "127.0.0.1:3"}}
 			c.change(&cfg)
 			err := cfg.Validate()
@@ -81,7 +81,7 @@ func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
 	}
 	good := ca.Member("dmutex", "a")
 	write(ca.PEM, good)
-	n, err := Start(Config{Peers: []Peer{{"a", "127.0.0.1:0"}}, Credentials: KeyDir(dir)})
+	n, err := Start(Config{Peers: []Peer{{"a", "127.0.0.1:0"}}, Credentials: KeyDir(dir), NoStateDir: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,6 +264,7 @@ func (progs *tlsPrograms) run(cfg Config) *Node {
 			progs.warnings = append(progs.warnings, fmt.Sprintln(e.Kind, e.Message, e.Err))
 		}
 	}
+	cfg.NoStateDir = true
 	return progs.launch(cfg)
 }
 
@@ -449,7 +450,7 @@ func TestNobodyPosesAsAMember(t *testing.T) {
 func (progs *tlsPrograms) runImpostor(forged *tls.Certificate) {
 	hostile := testca.InsecureConfig(progs.t, testca.Pair{}, ALPN)
 	hostile.Certificates = []tls.Certificate{*forged}
-	cfg := Config{Name: "n2", Credentials: Insecure(), Listener: tls.NewListener(progs.listen(progs.peers[2].Addr), hostile)}
+	cfg := Config{Name: "n2", NoStateDir: true, Credentials: Insecure(), Listener: tls.NewListener(progs.listen(progs.peers[2].Addr), hostile)}
 	cfg.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := progs.dial(ctx, netip.MustParseAddrPort(addr))
 		if err != nil {

@@ -293,7 +293,7 @@ func TestPortThatTheProgramHasTakenIsExplained(t *testing.T) {
 			}
 			defer taken.Close()
 			own := fmt.Sprint(c.own, ":", taken.Addr().(*net.TCPAddr).Port)
-			cfg := Config{Peers: []Peer{{"a", own}}, Credentials: programSecret()}
+			cfg := Config{Peers: []Peer{{"a", own}}, NoStateDir: true, Credentials: programSecret()}
 			warnings, _ := cfg.Check(t.Context())
 			_, err = Start(cfg)
 			for _, text := range []string{fmt.Sprint(err), fmt.Sprint(warnings)} {
@@ -307,7 +307,7 @@ func TestPortThatTheProgramHasTakenIsExplained(t *testing.T) {
 
 // withLateAddress returns the configuration of n0 on a machine that has its address once up is set.
 func (progs *tlsPrograms) withLateAddress(up *atomic.Bool) Config {
-	cfg := Config{Name: "n0", Credentials: programSecret()}
+	cfg := Config{Name: "n0", Credentials: programSecret(), NoStateDir: true}
 	cfg.inputs().Listen = func(network, addr string) (net.Listener, error) {
 		if !up.Load() {
 			return nil, &net.OpError{Op: "listen", Net: network, Err: syscall.EADDRNOTAVAIL}
@@ -361,7 +361,7 @@ func TestSecondProcessFailsWhileTheFirstWaitsForItsAddress(t *testing.T) {
 	}
 	for _, host := range []string{"192.0.2.1", "[2001:db8::1]"} {
 		t.Run(host, func(t *testing.T) {
-			cfg := Config{Name: "a", Peers: []Peer{{"a", host + ":0"}}, Credentials: programSecret()}
+			cfg := Config{Name: "a", Peers: []Peer{{"a", host + ":0"}}, NoStateDir: true, Credentials: programSecret()}
 			if warnings, _ := cfg.Check(t.Context()); !strings.Contains(fmt.Sprint(warnings), "which its machine does not have") {
 				t.Errorf("Check warns %q", warnings)
 			}
@@ -432,7 +432,7 @@ func TestStartNamesThePortThatIsInUse(t *testing.T) {
 	defer l.Close()
 	cfg := insecureConfig()
 	cfg.LeaseTTL = 3 * time.Second
-	cfg.Name, cfg.Peers = "a", []Peer{{"a", l.Addr().String()}}
+	cfg.Name, cfg.Peers, cfg.NoStateDir = "a", []Peer{{"a", l.Addr().String()}}, true
 	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), l.Addr().String()) {
 		t.Errorf("Start on a taken port: %v, want an error that names %v", err, l.Addr())
 	}
@@ -442,7 +442,7 @@ func TestStartDoesNotChangeTheConfig(t *testing.T) {
 	cfg := insecureConfig()
 	cfg.LeaseTTL = time.Second
 	peers := freePeers(t, 1)
-	cfg.Name, cfg.Peers = "n01", peers
+	cfg.Name, cfg.Peers, cfg.NoStateDir = "n01", peers, true
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -463,7 +463,7 @@ func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := insecureConfig()
 		cfg.LeaseTTL = 3 * time.Second
-		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
+		cfg.Name, cfg.Peers, cfg.NoStateDir = "a", []Peer{{"a", "a:1"}}, true
 		cfg.inputs().Transport = &flooded{delivered: make(chan struct{})}
 		cfg.inputs().NewMutex = testbed.NewMutex
 		if _, err := Start(cfg); !errors.Is(err, errNoStart) {

@@ -36,7 +36,7 @@ func TestR73_HolderSurvivesTheDeathOfAWaiter(t *testing.T) {
 func TestR73_GrantsOfDifferentAgesStillBeginALease(t *testing.T) {
 	for _, stagger := range []Duration{oneT / 6, oneT / 4} {
 		c := readyCluster(t, 15, nil)
-		c.delay = 3 * oneT / 40
+		c.delay = 74 * oneT / 1000
 		c.run(oneT)
 		var asked []string
 		began := c.now

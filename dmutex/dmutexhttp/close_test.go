@@ -159,7 +159,7 @@ func TestHandlerStopsWithANodeThatFails(t *testing.T) {
 
 func TestRemoteLeaderSavesItsStateWhileTheNodeCloses(t *testing.T) {
 	bothWays(t, func(t *testing.T, api *embeddedAPI) {
-		locks, err := dmutex.Connect(dmutex.Remote{Addr: api.addr, Token: token, Dial: api.dial})
+		locks, err := dmutex.Connect(dmutex.Remote{Addr: "http://" + api.addr, Token: token, Dial: api.dial})
 		if err != nil {
 			t.Fatal(err)
 		}

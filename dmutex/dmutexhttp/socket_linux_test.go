@@ -22,6 +22,7 @@ func TestPortTakesOrdersOnlyWithoutASocket(t *testing.T) {
 			Name:        "a",
 			Peers:       []dmutex.Peer{{Name: "a", Addr: addrs[0]}},
 			Credentials: dmutex.Secret(strings.Repeat("0123456789abcdef", 4)),
+			NoStateDir:  true,
 			LeaseTTL:    200 * time.Millisecond,
 		})
 		if err != nil {

@@ -48,7 +48,7 @@ func TestConnectPassesHostNamesToDial(t *testing.T) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
 	}
-	locks, err := dmutex.Connect(dmutex.Remote{Addr: "down.invalid:443,up.invalid:443", Token: suiteToken + "\n", Dial: dial})
+	locks, err := dmutex.Connect(dmutex.Remote{Addr: "http://down.invalid:443,http://up.invalid:443", Token: suiteToken + "\n", Dial: dial})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,15 +49,13 @@ func (h keepingHost) Start(cfg dmutex.Config) (*dmutex.Node, error) {
 	return h.Host.Start(cfg)
 }
 
-// keepPorts lets systemd keep the ports that the agent opens from now on. The result frees those that
-// the agent does not use. systemd passes the ports only to the main process of a service.
-func (c *config) keepPorts(manager systemd.Notifier) (releaseUnused func()) {
-	if !manager.Connected() || !systemd.IsMainProcess() {
-		return func() {}
+// keepPorts lets systemd keep the ports that the agent opens from now on. Only the main process of a
+// service can get them back.
+func (a *agent) keepPorts(manager systemd.Notifier) {
+	if manager.Connected() && systemd.IsMainProcess() {
+		a.ports = systemd.InheritPorts(manager)
+		a.config.options.Host = keepingHost{Host: a.config.options.Host, ports: a.ports}
 	}
-	ports := systemd.InheritPorts(manager)
-	c.options.Host = keepingHost{Host: c.options.Host, ports: ports}
-	return ports.ReleaseUnused
 }
 
 // reportTo notifies systemd that the agent has started. It then keeps the status of the service

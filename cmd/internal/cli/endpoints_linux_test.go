@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/lab/freeport"
 )
 
@@ -118,7 +119,7 @@ func TestDeletedSocketReturnsOrTheAgentIsUnhealthy(t *testing.T) {
 		poll.Until(t, patience, "/healthz returns "+http.StatusText(want), func() bool {
 			code, _ := httpGet(t, "http://"+port+"/healthz", "")
 			_, status := httpGet(t, "http://"+port+"/v1/status", "")
-			return code == want && strings.Contains(status, "socket_lost") == (want != http.StatusOK)
+			return code == want && strings.Contains(status, problem.SocketLost) == (want != http.StatusOK)
 		})
 	}
 	obstacle := socket + ".new"

@@ -70,7 +70,7 @@ func TestHostileNamesAreRejected(t *testing.T) {
 
 // The port for peers speaks only the lock protocol. It serves no status and no debug information.
 func TestPeerPortDoesNotServeHTTP(t *testing.T) {
-	cfg := dmutex.Config{Credentials: dmutex.Insecure()}
+	cfg := dmutex.Config{Credentials: dmutex.Insecure(), NoStateDir: true}
 	cfg.LeaseTTL = time.Second
 	cfg.Name, cfg.Listen = "a", "127.0.0.1:0"
 	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:1"}, {Name: "b", Addr: "127.0.0.1:2"}, {Name: "c", Addr: "127.0.0.1:3"}}

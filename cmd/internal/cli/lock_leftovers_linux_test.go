@@ -20,7 +20,7 @@ func TestBackgroundWorkKeepsTheLock(t *testing.T) {
 			_, address := startAgent(t, "--dev", "--ttl", longTTL)
 			p := launch(t, address, "lock", "a", "--", "sh", "-c", "exec 3<&0; "+script+"\necho exiting")
 			p.wantLine("exiting")
-			p.wantMessage("its background processes keep the lock: sh (pid ")
+			p.awaitMessage("its background processes keep the lock: sh (pid ")
 			p.wantMessage("setsid")
 			launch(t, address, "lock", "a", "--try", "--", "true").want(exitBusy)
 			_ = p.stdin.Close()
@@ -50,7 +50,7 @@ func TestLeftoversEndBeforeTheLock(t *testing.T) {
 			p := launch(t, address, append(append([]string{"lock", "a"}, test.flags...), "--", "sh", "-c", "sleep 1000 & echo $!")...)
 			leftover := p.number()
 			if test.signal != 0 {
-				p.wantMessage("keep the lock")
+				p.awaitMessage("keep the lock")
 				p.signal(test.signal)
 			}
 			p.want(exitOK)

@@ -57,7 +57,7 @@ func TestCommandWaitsForALateToken(t *testing.T) {
 			api := serveAPI(t, cluster.Node("n01"))
 			cluster.Links().Isolate("n03", "n05", "n06", "n07")
 			p := launch(t, api, append(append([]string{"lock", "a"}, flags...), "--", "printenv", "DMUTEX_TOKEN")...)
-			p.wantMessage("holding a, waiting for its fencing token")
+			p.awaitMessage("holding a, waiting for its fencing token")
 			cluster.Links().Heal()
 			if token := p.number(); token == 0 {
 				t.Error("the token is zero")

@@ -247,6 +247,12 @@ func (p *process) wantMessage(text string) {
 	}
 }
 
+// awaitMessage is like wantMessage for a process that may write the text later.
+func (p *process) awaitMessage(text string) {
+	p.t.Helper()
+	poll.Until(p.t, patience, "it writes "+text, func() bool { return strings.Contains(p.stderr.String(), text) })
+}
+
 func (p *process) signal(sig syscall.Signal) {
 	p.t.Helper()
 	if err := p.cmd.Process.Signal(sig); err != nil {

@@ -223,7 +223,7 @@ func TestMistakesWithAServerAreNamed(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev", "--ttl", longTTL)
-		for script, want := range map[string]string{"sleep 3 &": "foreground", "sleep 99; true": "raise --stop-timeout"} {
+		for script, want := range map[string]string{"sleep 3 &": "foreground", "setsid sleep 3 &": "foreground", "sleep 99; true": "raise --stop-timeout"} {
 			p := launch(t, api, append(strings.Fields("lock a --stop-signal WINCH --max-hold 2s --stop-timeout 1s --grace 0.2s -- sh -c"), script)...)
 			if p.status(); !strings.Contains(p.stderr.String(), want) { // A stall can shift the events past the limits.
 				stall.Timing(t).Errorf("%s: got %q, want a warning with %q", script, &p.stderr, want)

@@ -210,7 +210,7 @@ func (p *participants) connect() {
 
 func (p *participants) clientConfig(from *lab.Process) client.Config {
 	return client.Config{
-		Addr: p.Addr("agent", simhost.APIPort), TokenFile: p.Path("token"), Host: "caller", Dial: from.Dial, IsOwnIP: func(netip.Addr) bool { return false },
+		Addr: "http://" + p.Addr("agent", simhost.APIPort), TokenFile: p.Path("token"), Host: "caller", Dial: from.Dial, IsOwnIP: func(netip.Addr) bool { return false },
 	}
 }
 

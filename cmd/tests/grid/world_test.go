@@ -99,7 +99,7 @@ func (w *world) connect(n *dmutex.Node) *dmutex.Locker {
 	w.must(err)
 	go func() { _ = handler.Serve(listener) }()
 	caller := machine.Start()
-	locks := lab.Connect(client.New(client.Config{Addr: machine.Addr(port), Token: apiToken, Host: "callers", Dial: caller.Dial, Clock: caller.Now}))
+	locks := lab.Connect(client.New(client.Config{Addr: "http://" + machine.Addr(port), Token: apiToken, Host: "callers", Dial: caller.Dial, Clock: caller.Now}))
 	w.t.Cleanup(func() { _ = locks.Close(context.Background()) })
 	return locks
 }

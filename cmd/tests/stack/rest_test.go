@@ -168,7 +168,7 @@ func TestRestingClientTriesAfterARollingRestart(t *testing.T) {
 func (a *agent) lockOnce(lock func(*client.Client, context.Context, string, client.Options) (*client.Lease, error)) error {
 	p := a.machine.Start()
 	defer p.Kill()
-	c := client.New(client.Config{Addr: a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
+	c := client.New(client.Config{Addr: "http://" + a.addr(), Token: apiToken, Dial: p.Dial, Clock: p.Now})
 	ctx, cancel := context.WithTimeout(a.ctx, 2*ttl)
 	defer cancel()
 	lease, err := lock(c, ctx, "free", client.Options{})

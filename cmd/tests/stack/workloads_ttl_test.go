@@ -158,7 +158,7 @@ func startSignalHandling() {
 // remote machine, because a local agent would watch the real process.
 func holdWithCommand(ctx context.Context, c *caller, a *agent, name string, opts client.Options) {
 	host, _, _ := strings.Cut(c.name, ".")
-	args := []string{"lock", name, "--label", opts.Label, "--api", a.addr(), "--api-token-file", c.Path(simhost.TokenFile), fmt.Sprint("--shared=", opts.Shared)}
+	args := []string{"lock", name, "--label", opts.Label, "--api", "http://" + a.addr(), "--api-token-file", c.Path(simhost.TokenFile), fmt.Sprint("--shared=", opts.Shared)}
 	if opts.Limit > 0 {
 		args = append(args, fmt.Sprint("--limit=", opts.Limit))
 	}

@@ -91,7 +91,7 @@ func (c *Cluster) Peers(members []string) string {
 
 // APIFlags returns the flags with which a command reaches the agent on a machine.
 func (c *Cluster) APIFlags(machine string) []string {
-	return []string{"--api", c.Addr(machine, APIPort), "--api-token-file", c.Path(TokenFile)}
+	return []string{"--api", "http://" + c.Addr(machine, APIPort), "--api-token-file", c.Path(TokenFile)}
 }
 
 // NewProcess returns a new process on a machine. It runs nothing yet.

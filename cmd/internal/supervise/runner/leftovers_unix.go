@@ -17,7 +17,7 @@ import (
 // are work that the command has forgotten to wait for, so they keep the lock.
 type leftovers struct {
 	exitedAt time.Duration
-	keptLock bool // They have postponed the release.
+	found    bool // They have outlived the command by more than a moment.
 	reported bool
 }
 
@@ -33,9 +33,11 @@ func (s *supervisor) awaitLeftovers() {
 	if len(members) == 0 { // One search can miss a process whose parent exits meanwhile.
 		members = s.groupMembers()
 	}
-	switch {
-	case len(members) == 0:
+	if len(members) == 0 {
 		return
+	}
+	s.leftovers.found = true
+	switch {
 	case s.common.cfg.IsServer:
 		s.common.post(machine.Event{Kind: machine.Stop})
 		return
@@ -44,7 +46,6 @@ func (s *supervisor) awaitLeftovers() {
 		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; "+
 			`end the script with "wait", or start a daemon with "setsid"`, describeProcesses(members)))
 	}
-	s.leftovers.keptLock = true
 	s.common.post(machine.Event{Kind: machine.InUse})
 }
 

@@ -131,7 +131,8 @@ type Result struct {
 	NotStarted bool
 	// Detached is true if the command has left processes that continue without the lock.
 	Detached bool
-	// CutShort is true if processes that kept the lock after the command's success were terminated.
+	// CutShort is true if the command has succeeded, and the processes that remained in its group were
+	// terminated.
 	CutShort bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.

@@ -70,8 +70,11 @@ func (p *Ports) Keep(listen sockets.ListenFunc) sockets.ListenFunc {
 	}
 }
 
-// ReleaseUnused frees the ports on which this process does not listen.
+// ReleaseUnused frees the ports on which this process does not listen. It does nothing if p is nil.
 func (p *Ports) ReleaseUnused() {
+	if p == nil {
+		return
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.release(func(net.Listener) bool { return true })

@@ -158,7 +158,7 @@ type socketListener struct {
 func (l *socketListener) Restore() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if file, err := os.Lstat(l.path); l.closed || err == nil && os.SameFile(file, l.file) {
+	if file, _ := os.Lstat(l.path); l.closed || os.SameFile(file, l.file) { // A missing file is not the same.
 		return nil
 	}
 	l.unlock() // The lock file may have been deleted too.

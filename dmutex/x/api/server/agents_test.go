@@ -48,7 +48,7 @@ func withLossyCallerAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T,
 		caller := &lossyCaller{cluster: c, answer: []string{firstAgent, secondAgent}}
 		for prefersFirst := false; !prefersFirst; synctest.Sleep(time.Nanosecond) { // The order depends on the time.
 			caller.client = client.New(client.Config{
-				Addr: "agents.example:7980", Token: testToken, Host: "web", Dial: caller.dial, Lookup: caller.lookup,
+				Addr: "http://agents.example:7980", Token: testToken, Host: "web", Dial: caller.dial, Lookup: caller.lookup,
 				IsOwnIP: func(netip.Addr) bool { return false },
 			})
 			ips, _ := caller.client.Resolve(t.Context())
@@ -380,7 +380,7 @@ func TestWithdrawnSecretIsNotUsedAgain(t *testing.T) {
 // behindBalancer returns a client that calls choose for the agent of each new connection.
 func (caller *lossyCaller) behindBalancer(choose func() string) *client.Client {
 	return client.New(client.Config{
-		Addr: "10.0.0.9:7980", Token: testToken,
+		Addr: "http://10.0.0.9:7980", Token: testToken,
 		Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return caller.dial(ctx, network, choose())
 		},

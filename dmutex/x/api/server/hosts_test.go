@@ -34,6 +34,7 @@ func (c *cluster) caller(host string, cfg client.Config) *client.Client {
 	if cfg.Addr == "" {
 		cfg.Addr = c.addr("n01") + "," + c.addr("n02") + "," + c.addr("n03")
 	}
+	cfg.Addr = "http://" + strings.ReplaceAll(cfg.Addr, ",", ",http://")
 	if cfg.TokenFile == "" {
 		cfg.Token = testToken
 	}
