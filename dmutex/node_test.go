@@ -372,7 +372,7 @@ func TestSecondProcessFailsWhileTheFirstWaitsForItsAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer closeAll(t, []*Node{first})
-			cfg.Listen, cfg.StateDir = first.Status().Addr, filepath.Join(t.TempDir(), "state")
+			cfg.Listen, cfg.StateDir, cfg.NoStateDir = first.Status().Addr, filepath.Join(t.TempDir(), "state"), false
 			if strings.HasSuffix(cfg.Listen, ":0") {
 				t.Fatalf("the first process has the address %s, so it has not reserved a port", cfg.Listen)
 			}
