@@ -2,6 +2,8 @@ package job
 
 import (
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/period"
@@ -37,26 +39,46 @@ func (d *Decision) joinPeriodOfOtherZone(record *jobRecord) {
 	if !d.hasOtherZone(record) || !period.SameSchedule(record.Period, d.request.Period) {
 		return
 	}
-	if latest := record.Runs[0].asked(); d.request.Asked.UnixMilli() < record.Next && latest.Before(d.start) {
+	latest := record.Runs[0].asked()
+	if d.request.Asked.UnixMilli() < record.Next && latest.Before(d.start) && !d.followsChangeOfClocks(record) {
 		d.start = latest
 		d.joined = true
 	}
 }
 
+// followsChangeOfClocks reports whether the caller's period is the one after the latest run's, and only
+// begins an hour early. A period without a zone name looks like that when daylight saving time begins.
+func (d *Decision) followsChangeOfClocks(record *jobRecord) bool {
+	latest := record.Runs[0].asked()
+	_, theirs := latest.Zone()
+	_, ours := d.request.Asked.Zone()
+	shift := time.Duration(ours-theirs) * time.Second
+	isNext := d.start.Add(shift).UnixMilli() >= record.Next
+	return isNext && shift <= time.Hour && d.request.Asked.Sub(latest) >= d.period.Span()/2
+}
+
 // checkScheduler returns an error if the caller would skip the job because of a run that belongs to an
-// earlier tick of its scheduler (O2).
-func (d *Decision) checkScheduler(last storedRun) error {
+// earlier tick of its scheduler (O2). A scheduler that asks every hour looks like that once, when its
+// clocks change, so that is only a warning unless the period is a scheduler's own line.
+func (d *Decision) checkScheduler(last storedRun) (warning string, _ error) {
 	if d.joined || last.began().After(d.request.Asked) { // The caller warns, or O3 applies.
-		return nil
+		return "", nil
 	}
 	schedule, _ := period.Split(d.request.Period)
 	for _, zone := range d.request.SchedulerZones {
 		text := schedule + " " + zone
-		if p, err := period.Parse(text); err == nil && p.AreTwoTicks(last.asked(), d.request.Asked) {
-			return status.CodeBadRequest.Errorf("job %q was not run, because its scheduler follows the time zone %s, "+
-				"but its period follows UTC%s: name the scheduler's zone, as in --once '%s'",
-				d.name, zone, d.request.Asked.Format("-07:00"), text)
+		p, err := period.Parse(text)
+		if err != nil || !p.AreTwoTicks(last.asked(), d.request.Asked) {
+			continue
 		}
+		problem := fmt.Sprintf("job %q was not run, because its scheduler follows the time zone %s, "+
+			"but its period follows UTC%s: name the scheduler's zone, as in --once '%s'",
+			d.name, zone, d.request.Asked.Format("-07:00"), text)
+		clocksChanged := p.In(last.asked()).Format("-07:00") != p.In(d.request.Asked).Format("-07:00")
+		if isLine := strings.Contains(schedule, " "); clocksChanged && !isLine {
+			return problem, nil
+		}
+		return "", status.CodeBadRequest.Errorf("%s", problem)
 	}
-	return nil
+	return "", nil
 }

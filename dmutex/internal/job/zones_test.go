@@ -94,6 +94,31 @@ func TestZonesOfHostsNeitherRepeatNorStopAJob(t *testing.T) {
 	}
 }
 
+// A caller that cannot name its zone sends only the offset of each reading.
+func TestChangeOfClocksWithoutAZoneNameSkipsNothing(t *testing.T) {
+	for _, line := range [][2]string{{"0 6 * * *", "0 6 * * *"}, {"0 0 * * *", "daily"}, {"0 0 1 * *", "monthly"}, {"0 */6 * * *", "0 */6 * * *"}} {
+		h := new(history)
+		for _, at := range ticks(t, line[0]+" Europe/Berlin", 370) {
+			if response, err := h.call(t, line[1], at.In(time.FixedZone(at.Zone()))); !response.Run {
+				t.Errorf("%q at %v: %+v, %v", line, at, response, err)
+			}
+		}
+	}
+}
+
+func TestHourlyCallsInAnotherZoneNeverFail(t *testing.T) {
+	for _, text := range []string{"daily UTC", "monthly UTC"} {
+		for _, zone := range []string{"Europe/Berlin", "Europe/London"} {
+			h := new(history)
+			for _, at := range ticks(t, "0 * * * * "+zone, 40)[23:] {
+				if _, err := h.call(t, text, at, zone); err != nil {
+					t.Errorf("%q in %s at %v: %v", text, zone, at, err)
+				}
+			}
+		}
+	}
+}
+
 // Each tick of a scheduler runs the job, or fails with a period under which every tick does.
 func TestZoneOfTheSchedulerSkipsNothingInSilence(t *testing.T) {
 	zones := []string{"UTC", "America/New_York", "Asia/Kolkata", "Australia/Sydney"}
@@ -106,7 +131,7 @@ func TestZoneOfTheSchedulerSkipsNothingInSilence(t *testing.T) {
 				h, all := new(history), ticks(t, line[0]+" "+scheduler, 60)
 				for _, at := range all {
 					response, err := h.call(t, line[1]+" "+own, at, scheduler, own)
-					if err == nil && !response.Run || err != nil && (own == scheduler || !strings.Contains(err.Error(), "'"+line[1]+" "+scheduler+"'")) {
+					if err == nil && !response.Run && response.Warning == "" || err != nil && (own == scheduler || !strings.Contains(err.Error(), "'"+line[1]+" "+scheduler+"'")) {
 						t.Fatalf("%q by %s, read in %s, at %v: %+v, %v", line, scheduler, own, at, response, err)
 					}
 					if _, standby := h.call(t, line[1]+" "+own, at.Add(3*time.Second), scheduler, own); (standby == nil) != (err == nil) {

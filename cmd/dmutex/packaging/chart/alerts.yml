@@ -103,7 +103,7 @@ groups:
           or
           0 * group by (cluster, namespace, job, lock) (
             ALERTS{alertname="DmutexJobFailed"}
-            and on (cluster, namespace, job, lock) dmutex_job_info{state="running"}
+            and on (cluster, namespace, job, lock) dmutex_job_info{state=~"running|unconfirmed"}
             unless on (cluster, namespace, job, lock) time() - dmutex_job_last_success_timestamp_seconds < 300
           )
         for: 2m

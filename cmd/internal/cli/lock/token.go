@@ -93,8 +93,8 @@ func (r *invocation) checkTokenCanArrive(ctx context.Context, lease *commandLeas
 	return nil
 }
 
-// failingMembers describes the members whose disks fail, unless the others are a majority. A disk that
-// is only slow counts if the wait is long.
+// failingMembers describes the members whose disks fail, unless the others are a majority. Unless the
+// wait is long, a slow disk may still finish, and a member that is down may still return.
 func failingMembers(members []status.Member, isLong bool) (failing []string) {
 	able := 0
 	for i := range members {
@@ -103,7 +103,7 @@ func failingMembers(members []status.Member, isLong bool) (failing []string) {
 		switch {
 		case m.DiskError != "" && counts:
 			failing = append(failing, m.Name+": "+m.DiskError)
-		case m.State == status.StateUp, m.State == status.StateStarting:
+		case !isLong, m.State == status.StateUp, m.State == status.StateStarting:
 			able++
 		}
 	}

@@ -190,7 +190,7 @@ class Client:
         with contextlib.suppress(LockError):
             job = self._job(name)
             if job.get("runs") and job.get("period") == request["period"]:
-                state = str(job["runs"][0]["state"])
+                state = str(job["runs"][0]["state"]).replace("unconfirmed", "running")
                 if "next" not in job:  # A program relies on the result of the period "ever".
                     return "" if state == "running" else state
                 if _parse_time(request["asked"]) < _parse_time(job["next"]):

@@ -188,7 +188,7 @@ export function count(n, one, many) {
 export function attemptText(job) {
   const run = job.runs?.[0];
   if (!run) return "unreadable record";
-  const ordinary = run.attempt === 1 && (run.state === "running" || run.state === "succeeded");
+  const ordinary = run.attempt === 1 && ["running", "unconfirmed", "succeeded"].includes(run.state);
   if (ordinary) return "";
   return `attempt ${run.attempt} of ${job.attempts}` + (run.detail ? `: ${run.detail}` : "");
 }
