@@ -44,7 +44,12 @@ func serveAPIs(t testing.TB, cluster *dmutextest.Cluster) *embeddedAPIs {
 	e := &embeddedAPIs{cluster: cluster, t: t, api: map[string]string{}, tokenFile: filepath.Join(t.TempDir(), "token")}
 	e.must(os.WriteFile(e.tokenFile, []byte(embeddedToken), 0o600))
 	for _, name := range []string{"n01", "n03", "c01"} {
-		e.api[name] = serveAPI(t, e.cluster.Node(name))
+		handler, err := dmutexhttp.NewHandler(e.cluster.Node(name), dmutexhttp.Options{})
+		e.must(err)
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		e.must(err)
+		e.api[name] = listener.Addr().String()
+		go handler.Serve(listener)
 	}
 	handler, err := dmutexhttp.NewHandler(e.cluster.Node("n02"), dmutexhttp.Options{Tokens: []string{embeddedToken}})
 	e.must(err)
@@ -52,21 +57,6 @@ func serveAPIs(t testing.TB, cluster *dmutextest.Cluster) *embeddedAPIs {
 	t.Cleanup(mounted.Close)
 	e.api["n02"] = mounted.Listener.Addr().String()
 	return e
-}
-
-// serveAPI serves the API of a node on a port of its own, and returns that address.
-func serveAPI(t testing.TB, node *dmutex.Node) string {
-	t.Helper()
-	handler, err := dmutexhttp.NewHandler(node, dmutexhttp.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	go handler.Serve(listener)
-	return listener.Addr().String()
 }
 
 func (e *embeddedAPIs) must(err error) {

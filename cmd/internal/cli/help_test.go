@@ -79,3 +79,15 @@ func TestManualStatesTheLimits(t *testing.T) {
 		}
 	}
 }
+
+// The unit closes the stored ports for a program whose help lacks a word.
+func TestUnitRecognizesThatTheAgentAdoptsPorts(t *testing.T) {
+	unit, err := os.ReadFile("../../dmutex/packaging/dmutex-agent.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	word := regexp.MustCompile(`dmutex agent --help \| grep -q (\w+)`).FindSubmatch(unit)[1]
+	if _, help, _ := run(t, "agent", "--help"); !strings.Contains(help, string(word)) {
+		t.Errorf("the help lacks %s", word)
+	}
+}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,6 +62,25 @@ func TestLeftoversEndBeforeTheLock(t *testing.T) {
 				t.Errorf("it wrote %q", text)
 			}
 		})
+	}
+}
+
+func TestLeftoverCannotWaitForItsOwnLock(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, pause := range []string{"0.05", "1"} {
+		p := launch(t, address, "lock", "a", "--", "sh", "-c", `(sleep $1; "$0" lock a -- true; echo $?) &`, os.Args[0], pause)
+		p.wantLine("64")
+		p.want(exitOK)
+	}
+}
+
+func TestLeftoverGetsTheTerminal(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	const script = `'(sleep 0.5; stty sane </dev/tty && echo finished) &'`
+	if got := atTerminal(t, address, "lock a --max-hold 20s -- sh -c", script); !strings.Contains(got, "finished") {
+		t.Errorf("the terminal shows %q", got)
 	}
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"net/http"
@@ -19,6 +20,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -363,4 +366,26 @@ func TestTryIsSilentOnlyForTheRunOfItsPeriod(t *testing.T) {
 		p.want(exitBusy)
 	}
 	try("earlier", "1s").want(exitBusy) // The calls above have taken more than a period.
+}
+
+// cronie starts the line every minute by CRON_TZ. In UTC, the hour of the line is over.
+func TestJobFailsInsteadOfSkippingATickOfItsScheduler(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	tokyo := time.Now().In(time.FixedZone("", 9*60*60))
+	line := fmt.Sprintf("* %d,%d,%d * * *", (tokyo.Hour()+23)%24, tokyo.Hour(), (tokyo.Hour()+1)%24)
+	lease, err := client.New(client.Config{Addr: api}).Lock(t.Context(), "a", client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	earlier := time.Now().Add(-time.Minute)
+	_, err = lease.BeginJob(t.Context(), wire.BeginRequest{Period: line + " UTC", Asked: earlier, Now: earlier})
+	if err := errors.Join(err, lease.FinishJob(t.Context(), nil), lease.Unlock(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	for once, want := range map[string]int{line: exitUsage, line + " UTC": exitOK} {
+		p := launchCommand(t, api, exec.Command("env", "TZ=UTC", "CRON_TZ=Asia/Tokyo", os.Args[0], "lock", "a", "--once", once, "--", "false"))
+		p.want(want)
+		p.wantMessage("--once '" + line + " Asia/Tokyo'")
+	}
 }

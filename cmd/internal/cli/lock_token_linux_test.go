@@ -1,8 +1,16 @@
 package cli
 
 import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex"
@@ -46,23 +54,30 @@ func TestLockWorksWithoutTokens(t *testing.T) {
 	})
 }
 
-// The path n01, n02, n04 grants the lock, but it is no majority of seven members.
+// A proxy withholds the token, as slow members would.
 func TestCommandWaitsForALateToken(t *testing.T) {
 	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	for _, flags := range [][]string{nil, {"--try"}} {
-		stall.Try(t, func(t testing.TB) {
-			cluster := lab.New(t, lab.Options{Nodes: 7, Config: func(string) dmutex.Config {
-				return dmutex.Config{LeaseTTL: 2 * testTTL}
-			}})
-			api := serveAPI(t, cluster.Node("n01"))
-			cluster.Links().Isolate("n03", "n05", "n06", "n07")
-			p := launch(t, api, append(append([]string{"lock", "a"}, flags...), "--", "printenv", "DMUTEX_TOKEN")...)
-			p.awaitMessage("holding a, waiting for its fencing token")
-			cluster.Links().Heal()
-			if token := p.number(); token == 0 {
-				t.Error("the token is zero")
+		var arrived atomic.Bool
+		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+		proxy.ModifyResponse = func(r *http.Response) error {
+			body, err := io.ReadAll(r.Body)
+			if !arrived.Load() {
+				body = bytes.ReplaceAll(body, []byte(`"token"`), []byte(`"later"`))
+				time.Sleep(50 * time.Millisecond)
 			}
-			p.want(exitOK)
-		})
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			return err
+		}
+		server := httptest.NewServer(proxy)
+		t.Cleanup(server.Close)
+		p := launch(t, server.Listener.Addr().String(), append(append([]string{"lock", "a"}, flags...), "--", "printenv", "DMUTEX_TOKEN")...)
+		p.awaitMessage("holding a, waiting for its fencing token")
+		arrived.Store(true)
+		if token := p.number(); token == 0 {
+			t.Error("the token is zero")
+		}
+		p.want(exitOK)
 	}
 }

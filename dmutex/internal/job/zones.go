@@ -2,7 +2,6 @@ package job
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -58,8 +57,8 @@ func (d *Decision) followsChangeOfClocks(record *jobRecord) bool {
 }
 
 // checkScheduler returns an error if the caller would skip the job because of a run that belongs to an
-// earlier tick of its scheduler (O2). A scheduler that asks every hour looks like that once, when its
-// clocks change, so that is only a warning unless the period is a scheduler's own line.
+// earlier tick of its scheduler (O2). A scheduler that asks more often than the period can look like that
+// too, so a caller whose zone was chosen on purpose only warns.
 func (d *Decision) checkScheduler(last storedRun) (warning string, _ error) {
 	if d.joined || last.began().After(d.request.Asked) { // The caller warns, or O3 applies.
 		return "", nil
@@ -74,8 +73,7 @@ func (d *Decision) checkScheduler(last storedRun) (warning string, _ error) {
 		problem := fmt.Sprintf("job %q was not run, because its scheduler follows the time zone %s, "+
 			"but its period follows UTC%s: name the scheduler's zone, as in --once '%s'",
 			d.name, zone, d.request.Asked.Format("-07:00"), text)
-		clocksChanged := p.In(last.asked()).Format("-07:00") != p.In(d.request.Asked).Format("-07:00")
-		if isLine := strings.Contains(schedule, " "); clocksChanged && !isLine {
+		if d.request.ZoneIsChosen {
 			return problem, nil
 		}
 		return "", status.CodeBadRequest.Errorf("%s", problem)

@@ -17,11 +17,12 @@ type history struct {
 	stored        status.Value
 	runs          []time.Time
 	isShortOfRoom bool
+	zoneIsChosen  bool
 }
 
 func (h *history) call(t *testing.T, text string, at time.Time, schedulerZones ...string) (wire.BeginResponse, error) {
 	t.Helper()
-	d, err := NewDecision("job", wire.BeginRequest{Period: text, SchedulerZones: schedulerZones, Asked: at, Now: at})
+	d, err := NewDecision("job", wire.BeginRequest{Period: text, SchedulerZones: schedulerZones, ZoneIsChosen: h.zoneIsChosen, Asked: at, Now: at})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,10 +107,10 @@ func TestChangeOfClocksWithoutAZoneNameSkipsNothing(t *testing.T) {
 	}
 }
 
-func TestHourlyCallsInAnotherZoneNeverFail(t *testing.T) {
-	for _, text := range []string{"daily UTC", "monthly UTC"} {
+func TestHourlyCallsWithAChosenZoneNeverFail(t *testing.T) {
+	for _, text := range []string{"daily UTC", "monthly UTC", "0 9-17 * * * Asia/Tokyo"} {
 		for _, zone := range []string{"Europe/Berlin", "Europe/London"} {
-			h := new(history)
+			h := &history{zoneIsChosen: true}
 			for _, at := range ticks(t, "0 * * * * "+zone, 40)[23:] {
 				if _, err := h.call(t, text, at, zone); err != nil {
 					t.Errorf("%q in %s at %v: %v", text, zone, at, err)
@@ -131,7 +132,7 @@ func TestZoneOfTheSchedulerSkipsNothingInSilence(t *testing.T) {
 				h, all := new(history), ticks(t, line[0]+" "+scheduler, 60)
 				for _, at := range all {
 					response, err := h.call(t, line[1]+" "+own, at, scheduler, own)
-					if err == nil && !response.Run && response.Warning == "" || err != nil && (own == scheduler || !strings.Contains(err.Error(), "'"+line[1]+" "+scheduler+"'")) {
+					if err == nil && !response.Run || err != nil && (own == scheduler || !strings.Contains(err.Error(), "'"+line[1]+" "+scheduler+"'")) {
 						t.Fatalf("%q by %s, read in %s, at %v: %+v, %v", line, scheduler, own, at, response, err)
 					}
 					if _, standby := h.call(t, line[1]+" "+own, at.Add(3*time.Second), scheduler, own); (standby == nil) != (err == nil) {

@@ -59,10 +59,23 @@ func nameInPath(path string) string {
 // that variable and TZ, and follows the machine's zone.
 func SchedulerZones(text string) []string {
 	schedule, own := Split(text)
-	zones := slices.Compact([]string{os.Getenv("CRON_TZ"), nameInPath(systemZonePath())})
+	zones := slices.Compact([]string{strings.TrimPrefix(os.Getenv("CRON_TZ"), ":"), nameInPath(systemZonePath())})
 	return slices.DeleteFunc(zones, func(name string) bool {
-		return schedule == "ever" || name == own || loadZone(name) == nil
+		zone := loadZone(name)
+		return schedule == "ever" || zone == nil || haveSameOffsets(zone, loadZone(own))
 	})
+}
+
+// haveSameOffsets reports whether two zones agree in summer and in winter. The second may be nil.
+func haveSameOffsets(a, b *time.Location) bool {
+	agree := func(t time.Time) bool { return offsetOf(t.In(a)) == offsetOf(t.In(b)) }
+	return b != nil && agree(time.Now()) && agree(time.Now().AddDate(0, 6, 0))
+}
+
+// NamesZone reports whether a period, as its user has written it, names a time zone.
+func NamesZone(text string) bool {
+	_, zone := Split(text)
+	return zone != ""
 }
 
 // AreTwoTicks reports whether two times look like two starts by a scheduler that follows p. They lie

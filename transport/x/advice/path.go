@@ -2,6 +2,7 @@ package advice
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"unicode"
 )
@@ -17,9 +18,9 @@ func CheckPath(path string) error {
 		flaw = "contains an invisible character: remove it"
 	case strings.TrimSpace(path) != path:
 		flaw = "begins or ends with a space: remove it"
-	case strings.IndexAny(path, `"'`) == 0:
+	case strings.IndexAny(path, `"'“‘„`) == 0:
 		flaw = "begins with a quotation mark: remove the quotes, because no shell has removed them"
-	case strings.HasPrefix(path+"/", "~/"), strings.HasPrefix(path, "$"), strings.Contains(path, "${"):
+	case strings.HasPrefix(path, "~"), strings.Contains(path, "$("), os.Expand(path, func(string) string { return "" }) != path:
 		flaw = "has not been expanded by a shell: write it in full"
 	default:
 		return nil

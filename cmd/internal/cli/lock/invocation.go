@@ -31,7 +31,6 @@ type invocation struct {
 	service  *systemd.Relay       // It is nil unless this process reports to systemd.
 	asked    time.Time            // When the lock was first requested.
 	firstTry time.Time            // When the first call was made, after any backoff.
-	job      wire.BeginRequest    // The latest begin request. Its Deferral and Unused carry over.
 
 	inputEnded <-chan struct{} // It is closed at the end of standard input, and nil with a command.
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/treequorum/dmutex/cmd/internal/supervise/runner/machine"
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
@@ -16,9 +18,11 @@ import (
 // leftovers describes the processes that remain in the group of a command that has succeeded. They
 // are work that the command has forgotten to wait for, so they keep the lock.
 type leftovers struct {
-	exitedAt time.Duration
-	found    bool // They have outlived the command by more than a moment.
-	reported bool
+	exitedAt  time.Duration
+	members   []procStat // The result of the latest search.
+	searchDue time.Duration
+	found     bool // They have outlived the command by more than a moment.
+	reported  bool
 }
 
 // awaitLeftovers postpones the release while the command's group has a process. It stops those of a
@@ -26,14 +30,7 @@ type leftovers struct {
 func (s *supervisor) awaitLeftovers() {
 	const patience = 3 * time.Second
 	waited := leaseclock.Now() - s.leftovers.exitedAt
-	if waited < machine.Spread { // A daemon may be about to leave the group.
-		return
-	}
-	members := s.groupMembers()
-	if len(members) == 0 { // One search can miss a process whose parent exits meanwhile.
-		members = s.groupMembers()
-	}
-	if len(members) == 0 {
+	if waited < machine.Spread || !s.hasLeftovers() { // At first, a daemon may be about to leave the group.
 		return
 	}
 	s.leftovers.found = true
@@ -44,9 +41,29 @@ func (s *supervisor) awaitLeftovers() {
 	case waited >= patience && !s.leftovers.reported:
 		s.leftovers.reported = true
 		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; "+
-			`end the script with "wait", or start a daemon with "setsid"`, describeProcesses(members)))
+			`end the script with "wait", or start a daemon with "setsid"`, describeProcesses(s.leftovers.members)))
 	}
 	s.common.post(machine.Event{Kind: machine.InUse})
+}
+
+// hasLeftovers reports whether the command's group has a process. It lends the terminal to those that
+// have stopped, because only the command's own stops are reported.
+func (s *supervisor) hasLeftovers() bool {
+	const searchInterval = time.Second
+	l, group := &s.leftovers, s.guard.group.ID
+	if len(l.members) > 0 && leaseclock.Now() < l.searchDue {
+		if now, err := readStat(l.members[0].pid); err == nil && now.pgrp == group && now.running() {
+			return true
+		}
+	}
+	l.searchDue = leaseclock.Now() + searchInterval
+	if l.members = s.groupMembers(); len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
+		l.members = s.groupMembers()
+	}
+	if slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' }) && s.jobControl.terminal.lend(group) {
+		s.guard.signal(unix.SIGCONT)
+	}
+	return len(l.members) > 0
 }
 
 func (s *supervisor) groupMembers() []procStat {

@@ -39,8 +39,23 @@ func joinNesting(supervisor int) error {
 		return nil
 	}
 	closeAll(fd)
-	if errors.Is(err, unix.EWOULDBLOCK) {
-		return ErrCommandExited
+	switch {
+	case !errors.Is(err, unix.EWOULDBLOCK):
+		return ErrNotNested
+	case isLeftoverOf(supervisor): // It keeps the lease anyway.
+		return nil
 	}
-	return ErrNotNested
+	return ErrCommandExited
+}
+
+// isLeftoverOf reports whether this process is in the group of a supervisor's command. The dead man's
+// switch remains in that group when the command has exited.
+func isLeftoverOf(supervisor int) (found bool) {
+	scanProcesses(func(s procStat) {
+		if s.pgrp == unix.Getpgrp() && isDeadman(s.pid) {
+			guard, _ := readStat(s.ppid) // After an error, its parent is zero.
+			found = found || guard.ppid == supervisor
+		}
+	})
+	return found
 }

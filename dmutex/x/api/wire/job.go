@@ -35,6 +35,8 @@ type BeginRequest struct {
 	// SchedulerZones are the other time zones in which the caller's scheduler may have read the
 	// schedule. The call fails instead of skipping a job that such a scheduler has started anew.
 	SchedulerZones []string `json:"scheduler_zones,omitempty"`
+	// ZoneIsChosen reports that a person has chosen the time zone of Period. The call then only warns.
+	ZoneIsChosen bool `json:"zone_is_chosen,omitempty"`
 	// Attempts limits the runs in one period. Zero means [DefaultAttempts], or the limit of an
 	// earlier run in the period if that is lower.
 	Attempts int `json:"attempts,omitempty"`
@@ -50,6 +52,14 @@ type BeginRequest struct {
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
 	Now time.Time `json:"now"`
+}
+
+// SetPeriod sets Period and the fields about time zones, for a caller in this process.
+func (r *BeginRequest) SetPeriod(text string) (p period.Period, err error) {
+	p, r.Period, err = period.Qualify(text)
+	r.SchedulerZones = period.SchedulerZones(r.Period)
+	r.ZoneIsChosen = len(r.SchedulerZones) > 0 && period.NamesZone(text)
+	return p, err
 }
 
 // MaxSchedulerZones limits [BeginRequest.SchedulerZones].

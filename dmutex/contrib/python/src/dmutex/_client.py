@@ -128,7 +128,7 @@ class Client:
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
         }
         if zones := _scheduler_zones(request["period"]):
-            request["scheduler_zones"] = zones
+            request.update(scheduler_zones=zones, zone_is_chosen=len(period.split()) not in (1, 5))
         wait = min(seconds(timeout), MAX_JOB_WAIT)
         give_up_at = now() + wait
         note = timeout_note(seconds(timeout))
@@ -357,7 +357,7 @@ def _with_zone(period: str) -> str:
 
 def _scheduler_zones(period: str) -> list[str]:
     """Return the other time zones in which cron may have read the schedule of this process."""
-    zones = [os.environ.get("CRON_TZ", "")]
+    zones = [os.environ.get("CRON_TZ", "").lstrip(":")]
     with contextlib.suppress(OSError):
         zones.append(os.readlink("/etc/localtime").rpartition("zoneinfo/")[2])
     return [zone for zone in zones if zone and period != "ever" and zone not in period.split()]
