@@ -57,7 +57,8 @@ func (s *supervisor) hasLeftovers() bool {
 		}
 	}
 	l.searchDue = leaseclock.Now() + searchInterval
-	if l.members = s.groupMembers(); len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
+	l.members = s.groupMembers()
+	if len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
 		l.members = s.groupMembers()
 	}
 	if slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' }) && s.jobControl.terminal.lend(group) {
