@@ -1,8 +1,10 @@
 package node
 
-import "slices"
+import (
+	"slices"
 
-import "github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/node/value"
+)
 
 // MaxDiskError is the maximum length of [Condition].DiskError and DiskWarning in bytes.
 const MaxDiskError = 512

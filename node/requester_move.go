@@ -64,4 +64,6 @@ func (r *request) dropGrantsUntil(t Instant) {
 }
 
 // slowRoundTrip returns the round trip from which a request permits no movable grant.
-func (rq *requester) slowRoundTrip(r *request) Duration { return rq.env.timingOf(r).treeVoteValidity / 2 }
+func (rq *requester) slowRoundTrip(r *request) Duration {
+	return rq.env.timingOf(r).treeVoteValidity / 2
+}

@@ -28,7 +28,8 @@ func (d *Decision) checkZone(record *jobRecord) (warning string) {
 	}
 	latest := record.Runs[0]
 	return fmt.Sprintf("the latest run, on %s, used the time zone UTC%s, but this one uses UTC%s, "+
-		`so the job runs only when it is due in both: add one time zone to the period of all callers, as in "daily UTC"`,
+		"so the job runs only when it is due in both: "+
+		`add one time zone to the period of all callers, as in "daily UTC"`,
 		latest.Host, latest.asked().Format("-07:00"), latest.asked().In(d.request.Asked.Location()).Format("-07:00"))
 }
 

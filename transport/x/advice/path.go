@@ -20,7 +20,8 @@ func CheckPath(path string) error {
 		flaw = "begins or ends with a space: remove it"
 	case strings.IndexAny(path, `"'“‘„`) == 0:
 		flaw = "begins with a quotation mark: remove the quotes, because no shell has removed them"
-	case strings.HasPrefix(path, "~"), strings.Contains(path, "$("), os.Expand(path, func(string) string { return "" }) != path:
+	case strings.HasPrefix(path, "~"), strings.Contains(path, "$("),
+		os.Expand(path, func(string) string { return "" }) != path:
 		flaw = "has not been expanded by a shell: write it in full"
 	default:
 		return nil

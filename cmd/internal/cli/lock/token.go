@@ -88,7 +88,8 @@ func (r *invocation) checkTokenCanArrive(ctx context.Context, lease *commandLeas
 	node, _ := r.opts.agent.Client().Status(limited) // Without an answer, the wait continues.
 	if failing := failingMembers(node.Members, waited >= r.ttl); len(failing) > 0 {
 		return exit.Unavailablef("no fencing token for %s, because too few members can write to their disks (%s): "+
-			"free some space or repair the disks; %s", name, console.Escape(strings.Join(failing, "; ")), withoutTokenAdvice)
+			"free some space or repair the disks; %s",
+			name, console.Escape(strings.Join(failing, "; ")), withoutTokenAdvice)
 	}
 	return nil
 }

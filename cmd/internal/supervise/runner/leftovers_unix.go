@@ -61,7 +61,8 @@ func (s *supervisor) hasLeftovers() bool {
 	if len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
 		l.members = s.groupMembers()
 	}
-	if slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' }) && s.jobControl.terminal.lend(group) {
+	hasStopped := slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' })
+	if hasStopped && s.jobControl.terminal.lend(group) {
 		s.guard.signal(unix.SIGCONT)
 	}
 	return len(l.members) > 0

@@ -84,7 +84,9 @@ func (p *Ports) ReleaseUnused() {
 func (p *Ports) release(matches func(net.Listener) bool) bool {
 	before := len(p.inherited) + len(p.used)
 	p.inherited = slices.DeleteFunc(p.inherited, func(l net.Listener) bool { return matches(l) && l.Close() == nil })
-	p.used = slices.DeleteFunc(p.used, func(l net.Listener) bool { return matches(l) && control(l, func(int) {}) != nil })
+	p.used = slices.DeleteFunc(p.used, func(l net.Listener) bool {
+		return matches(l) && control(l, func(int) {}) != nil
+	})
 	if len(p.inherited)+len(p.used) == before {
 		return false
 	}

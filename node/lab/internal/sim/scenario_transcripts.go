@@ -4,7 +4,10 @@ import "github.com/treequorum/dmutex/node"
 
 // Transcripts returns the scenarios that teach the algorithm, in the order in which to read them.
 // Their drawings are the files in node/testdata/transcripts.
-func Transcripts() []Scenario {
+func Transcripts() []Scenario { return append(healthyTranscripts(), faultTranscripts()...) }
+
+// healthyTranscripts show the algorithm while all nodes are up.
+func healthyTranscripts() []Scenario {
 	return []Scenario{
 		{
 			Name:    "tree",
@@ -39,6 +42,12 @@ func Transcripts() []Scenario {
 			length: 1,
 			plays:  releaseIsLost,
 		},
+	}
+}
+
+// faultTranscripts show what happens when nodes fail, and how fencing tokens protect against that.
+func faultTranscripts() []Scenario {
+	return []Scenario{
 		{
 			Name:    "substitution",
 			Shows:   "the root is down; a path through each of its children replaces it",
