@@ -133,6 +133,7 @@ func (p *participants) config(name string, isClient bool) dmutex.Config {
 	if !isClient && !p.stateless {
 		cfg.StateDir = p.Path(name)
 	}
+	cfg.NoStateDir = !isClient && p.stateless
 	return cfg
 }
 
