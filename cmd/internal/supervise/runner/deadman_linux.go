@@ -27,12 +27,14 @@ const deadmanName = "lock-deadman"
 // order to kill the descendants outside the group.
 //
 // The process is a member of the group, and blocks all signals. Its pending signals therefore show
-// what the group has received, for example from the keyboard. The process has no exit signal, so
+// what the group has received, for example from the keyboard, and it announces each with SIGURG. The process has no exit signal, so
 // wait4 ignores it without the flag WALL.
 type deadman struct {
 	pid    int // It is zero if there is no process.
 	socket int // It carries new times to the process.
 	status statusFile
+	// signaled receives a value when takeSignals may have a result. It is nil if a sandbox prevents that.
+	signaled chan os.Signal
 }
 
 // deadmanProcess holds the arguments of the forked process, which has no Go runtime. See [gate].
@@ -46,6 +48,8 @@ type deadmanProcess struct {
 	timer          int32
 	when           unix.ItimerSpec // A zero time disarms the switch.
 	errors         timerErrors
+	announces      bool
+	polls          [2]unix.PollFd // The socket, and a descriptor that is readable while a signal is pending.
 }
 
 // timerErrors is the answer of the forked process after it has created its timer.
@@ -83,6 +87,7 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 	}
 	p.socket = uintptr(ends[1])
 	d.socket = ends[0]
+	defer d.prepareAnnouncements(p)()
 	d.pid, err = forkBlocked(p.fork)
 	closeAll(ends[1])
 	if err != nil {
@@ -96,6 +101,28 @@ func newDeadman(group int, at time.Duration) (*deadman, error) {
 		os.NewSyscallError("setpgid", unix.Setpgid(d.pid, group)),
 		unix.SetNonblock(d.socket, true),
 	)
+}
+
+// prepareAnnouncements lets the process notice the signals of takeSignals. Call done after the fork.
+func (d *deadman) prepareAnnouncements(p *deadmanProcess) (done func()) {
+	if CheckFilter("signalfd4") != nil {
+		return func() {}
+	}
+	var witnessed unix.Sigset_t
+	for sig := unix.SIGHUP; sig <= unix.SIGTERM; sig++ {
+		if !signal.Ignored(sig) {
+			witnessed.Val[0] |= 1 << (sig - 1)
+		}
+	}
+	fd, err := unix.Signalfd(-1, &witnessed, unix.SFD_CLOEXEC)
+	if err != nil {
+		return func() {}
+	}
+	p.announces = true
+	p.polls = [2]unix.PollFd{{Fd: int32(p.socket), Events: unix.POLLIN}, {Fd: int32(fd), Events: unix.POLLIN}}
+	d.signaled = make(chan os.Signal, 1)
+	signal.Notify(d.signaled, unix.SIGURG)
+	return func() { closeAll(fd) }
 }
 
 func timerAt(at time.Duration) unix.ItimerSpec {
@@ -167,6 +194,7 @@ func (d *deadman) disarm() {
 	for d.pid != 0 {
 		if _, err := unix.Wait4(d.pid, nil, unix.WALL, nil); !errors.Is(err, unix.EINTR) {
 			closeAll(d.socket)
+			signal.Stop(d.signaled)
 			_ = d.status.file.Close()
 			d.pid = 0
 		}
@@ -270,6 +298,12 @@ func (p *deadmanProcess) arm() bool {
 //go:norace
 func (p *deadmanProcess) followTimes() bool {
 	for first := true; ; first = false {
+		if p.announces {
+			_, _, _ = syscall.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&p.polls)), 2, 0, 0, 0, 0)
+			if p.polls[0].Revents == 0 { // The parent answers with forget.
+				_, _, _ = syscall.RawSyscall6(unix.SYS_KILL, p.parent, uintptr(unix.SIGURG), 0, 0, 0, 0)
+			}
+		}
 		n, _, _ := syscall.RawSyscall6(unix.SYS_READ, p.socket,
 			uintptr(unsafe.Pointer(&p.when)), unsafe.Sizeof(p.when), 0, 0, 0)
 		if n == signalSetSize { // See forget.

@@ -77,8 +77,8 @@ type Config struct {
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
 	// no limit.
 	Limit time.Duration
-	// Tick is the longest time between two readings of the clock. Timers stop while the machine
-	// sleeps, but the lease does not. It must be positive.
+	// Tick is the longest time between two readings of the clock, unless an alarm replaces them. Timers
+	// stop while the machine sleeps, but the lease does not. It must be positive.
 	Tick time.Duration
 	// Register reports the command's process group to the agent. The command starts only after
 	// Register has returned nil. It is called on its own goroutine.
@@ -160,7 +160,7 @@ const blockingCalls = 3
 // number of processors that the process uses.
 func ReserveForLocks(n, tasks int) error {
 	const (
-		ownFiles     = 10 // The channels to the guard, the terminal, and a scan of /proc.
+		ownFiles     = 11 // The channels to the guard, the terminal, the alarm, and a scan of /proc.
 		filesPerLock = 4  // The connections for renewals, for other calls and for Monitor, and a copy of the last.
 		filesPerTask = 4  // Two sockets, and a pipe or a file.
 	)
@@ -168,8 +168,9 @@ func ReserveForLocks(n, tasks int) error {
 	return Reserve(blockingCalls+n+tasks, ownFiles+n*filesPerLock+tasks*filesPerTask)
 }
 
-// limitProcessors keeps a large machine from causing a large number of threads.
-func limitProcessors() { runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 2)) }
+// limitProcessors leaves one processor. Each further one needs a thread and pages of heap, and spins after
+// each event.
+func limitProcessors() { runtime.GOMAXPROCS(1) }
 
 // SurviveBrokenPipes makes a write to a closed standard stream fail instead of killing this
 // process. It catches SIGPIPE rather than ignoring it, because child processes would inherit an

@@ -43,6 +43,9 @@ func callNamed(name string) call {
 		"statx":             unix.SYS_STATX,
 		"timer_create":      unix.SYS_TIMER_CREATE,
 		"timer_settime":     unix.SYS_TIMER_SETTIME,
+		"signalfd4":         unix.SYS_SIGNALFD4,
+		"timerfd_create":    unix.SYS_TIMERFD_CREATE,
+		"timerfd_settime":   unix.SYS_TIMERFD_SETTIME,
 		"wait4":             unix.SYS_WAIT4,
 		"waitid":            unix.SYS_WAITID,
 	}[name]

@@ -97,8 +97,20 @@ func awaitOrphans(group int, leaderStart uint64) {
 	}
 }
 
+// alarm never fires, because no timer of this system counts the time for which the machine sleeps.
+type alarm struct{ fired chan struct{} }
+
+func newAlarm(time.Duration) *alarm { return &alarm{} }
+
+func (*alarm) set(time.Duration) bool { return false }
+
+func (*alarm) close() {}
+
 // deadman does nothing, because this kernel cannot kill a group on behalf of a stopped process.
-type deadman struct{ pid int }
+type deadman struct {
+	pid      int
+	signaled chan os.Signal
+}
 
 func newDeadman(int, time.Duration) (*deadman, error) { return &deadman{}, nil }
 
