@@ -47,6 +47,9 @@ type Job struct {
 	// that the caller of the latest run has passed. It is zero unless that run has failed, and an
 	// attempt is left.
 	Retry time.Time `json:"retry,omitzero"`
+	// Deferred lists up to four hosts on which a caller has begun to wait for the next attempt. A caller
+	// that is interrupted stays in the list until its delay has passed.
+	Deferred []string `json:"deferred,omitempty"`
 	// Next is when the period after that of the latest run begins. It is zero for the period "ever".
 	Next time.Time `json:"next,omitzero"`
 	// Overdue is the end of the period after the one in which the latest run began. It is zero for

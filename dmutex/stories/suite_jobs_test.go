@@ -126,7 +126,7 @@ func TestRetryDelayIsAWaitWithoutTheLock(t *testing.T) {
 		if took := time.Since(failed).Round(time.Second); took != 5*time.Second || !strings.Contains(err.Error(), "deferred for 30s, because attempt 1") {
 			t.Errorf("got %v after %v, want the reason after 5s", err, took)
 		}
-		reasons := make(chan string, 9)
+		reasons := make(chan string, 99)
 		m := s.own.Mutex("job", dmutex.WithMaxHold(time.Second), dmutex.WithProgress(func(w status.Waiting) { reasons <- w.String() }))
 		result := later(func() error { return second(m.DoOnce(s.ctx, schedule, fail)) })
 		for !strings.Contains(<-reasons, "deferred for 25s") {

@@ -68,7 +68,18 @@ func jobSummary(j *status.Job) string {
 		return fmt.Sprintf("%s is overdue, because a whole period has passed without a new run; the latest one %v",
 			j.Name, run)
 	}
-	return fmt.Sprintf("%s: attempt %d of %d %v", j.Name, run.Attempt, j.Attempts, run)
+	return fmt.Sprintf("%s: attempt %d of %d %v%s", j.Name, run.Attempt, j.Attempts, run, deferredClause(j))
+}
+
+// deferredClause names the hosts that will make the next attempt, or says that none waits for it.
+func deferredClause(j *status.Job) string {
+	switch {
+	case len(j.Deferred) > 0:
+		return "; waiting for the next attempt: " + strings.Join(j.Deferred, ", ")
+	case !j.Retry.IsZero():
+		return "; no caller is known to wait for the next attempt"
+	}
+	return ""
 }
 
 // dueCell says when a caller with the period and the attempts of the latest one would run the job.

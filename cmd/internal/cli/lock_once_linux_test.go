@@ -374,13 +374,13 @@ func TestJobFailsInsteadOfSkippingATickOfItsScheduler(t *testing.T) {
 	_, api := startAgent(t, "--dev", "--ttl", longTTL)
 	tokyo := time.Now().In(time.FixedZone("", 9*60*60))
 	line := fmt.Sprintf("* %d,%d,%d * * *", (tokyo.Hour()+23)%24, tokyo.Hour(), (tokyo.Hour()+1)%24)
-	lease, err := client.New(client.Config{Addr: api}).Lock(t.Context(), "a", client.Options{})
+	earlier := time.Now().Add(-time.Minute)
+	caller := client.New(client.Config{Addr: api, Wall: func() time.Time { return earlier }})
+	lease, err := caller.Lock(t.Context(), "a", client.Options{Job: &wire.JobRequest{Period: line + " UTC", Asked: earlier}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	earlier := time.Now().Add(-time.Minute)
-	_, err = lease.BeginJob(t.Context(), wire.BeginRequest{Period: line + " UTC", Asked: earlier, Now: earlier})
-	if err := errors.Join(err, lease.FinishJob(t.Context(), nil), lease.Unlock(t.Context())); err != nil {
+	if err := errors.Join(lease.FinishJob(t.Context(), nil), lease.Unlock(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	for once, want := range map[string]int{line: exitUsage, line + " UTC": exitOK} {

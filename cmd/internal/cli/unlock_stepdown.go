@@ -154,7 +154,7 @@ func (d *stepDown) await(ctx context.Context, deadline time.Time) error {
 			err = exit.FromAgent(err)
 		}
 		if err == nil {
-			return errors.Join(d.reportKills(ctx), d.report(&lock))
+			return errors.Join(d.reportKills(ctx), d.report(ctx, &lock))
 		}
 		if !awaitPoll(ctx, deadline) {
 			return err
@@ -227,14 +227,19 @@ func (d *stepDown) spans(ctx context.Context) []wire.Span {
 }
 
 // report prints who holds the lock after the handoff. It fails unless that is the chosen successor.
-func (d *stepDown) report(lock *status.Lock) error {
+func (d *stepDown) report(ctx context.Context, lock *status.Lock) error {
 	holders := slices.DeleteFunc(lock.Holders, func(holder status.Holder) bool { return !holder.Holds })
-	result := d.opts.name + " was released, and nobody was waiting for it"
+	var result string
 	switch {
 	case len(holders) > 1, !d.holders[0].Exclusive(): // The other holders may not be new.
 		result = fmt.Sprintf("stepped down from %s; other holders: %d", d.opts.name, len(holders))
 	case len(holders) == 1:
 		result = fmt.Sprintf("%s now holds %s", holders[0].Host, d.opts.name)
+	default:
+		result = d.opts.name + " was released, and nobody was waiting for it"
+		if job, _ := d.client.Job(ctx, d.opts.name); len(job.Deferred) > 0 { // Most locks are not jobs.
+			result = d.opts.name + " was released" + deferredClause(&job)
+		}
 	}
 	isSuccessor := func(holder status.Holder) bool { return holder.Host == d.opts.to }
 	if d.opts.to != "" && !slices.ContainsFunc(holders, isSuccessor) {

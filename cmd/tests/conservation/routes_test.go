@@ -146,6 +146,13 @@ func leaseRouteRows() []row {
 			o.call(200, "POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: 1})
 			o.abandon("POST watch", wire.WatchRequest{Secret: o.held.httpLease.Secret, WaitMS: longWaitMS})
 		}},
+		{"POST /v1/renew", "a lasting lease, an unknown one, and a caller that leaves", func(o *op) {
+			lasting := wire.LeaseKey{Lock: o.held.httpLock, Secret: o.held.httpLease.Secret}
+			o.call(200, "POST /v1/renew", wire.RenewAllRequest{Leases: []wire.LeaseKey{lasting, {Lock: o.name, Secret: o.secret()}}})
+			lease := o.acquire(wire.AcquireRequest{})
+			o.abandon("POST /v1/renew", wire.RenewAllRequest{Leases: []wire.LeaseKey{{Lock: o.name, Secret: lease.Secret}}, WaitMS: longWaitMS})
+			o.release(lease)
+		}},
 		{"GET /leaderz", "a local leader, and none", func(o *op) {
 			lease := o.acquire(wire.AcquireRequest{})
 			o.call(200, "GET /leaderz?lock="+o.name, nil)

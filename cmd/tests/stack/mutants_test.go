@@ -25,9 +25,9 @@ func mutants() []mutant {
 	const api, client, stop = "dmutex/x/api/server/", "dmutex/x/api/client/", "dmutex/internal/inspect/stop.go"
 	return []mutant{
 		{"the client counts from the response", client + "renew.go", "return sent + time.Duration", "return received + time.Duration"},
-		{"the agent ignores the node's deadline", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "deadline = l.terms.Expires"},
-		{"the agent ignores its own TTL", api + "lease.go", "deadline = min(deadline, l.terms.Expires)", "_ = deadline"},
-		{"the agent ignores drift", api + "lease.go", " * (1 - cfg.Drift) / (1 + cfg.Drift))", ")"},
+		{"the agent ignores the node's deadline", api + "report.go", "min(granted, l.terms.Expires)", "l.terms.Expires"},
+		{"the agent ignores its own TTL", api + "report.go", "min(granted, l.terms.Expires)", "granted"},
+		{"the agent ignores drift", api + "report.go", " * (1 - drift) / (1 + drift))", " + 0*drift)"},
 		{"an abandoned acquire never expires", api + "leasecalls.go", "Clock() + min(l.server.pace()/4, l.ttl())", "Clock() + time.Hour"},
 		{"an update takes an earlier result", "dmutex/value.go", "if q.outstanding { // The previous", "if false { //"},
 		{"a late write is accepted", api + "storage.go", "mode&writes != 0 && sequence <= l.terms.Sequence", "false"},
@@ -47,7 +47,7 @@ func mutants() []mutant {
 		{"a short period shortens the life of a record", "dmutex/internal/job/decision.go", "next.Expires = stored.Expires", ""},
 		{"a job ignores its time zone", "dmutex/x/api/wire/job.go", "period.Parse(r.Period)", `period.Parse(func(text, _ string) string { return text }(period.Split(r.Period)))`},
 		{"a host that has failed is deferred forever", "dmutex/internal/job/delay.go", "deferrals < rank", "rank > 0"},
-		{"a deferred caller skips the job", "dmutex/job.go", `case response.Deferral != "":`, "case false:"},
+		{"a deferred caller skips the job", "dmutex/jobcall.go", `case response.Deferral != "":`, "case false:"},
 		{"the status ignores the bound for clocks", "dmutex/x/wallclock/wallclock.go", "m.MaxError / 5", "time.Minute"},
 		{"a job tolerates less than the bound", "dmutex/internal/job/decision.go", "d.members.Tolerance()", "d.members.Warning()"},
 		{"a slow node keeps its grants", "node/requester_detector.go", "env.answeredWithin(p, env.timing.grantValidity)", "!env.suspected(p)"},

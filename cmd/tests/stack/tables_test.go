@@ -118,7 +118,8 @@ func unreachedBounds() map[string]string {
 		"It limits a size or a time, or the work of one step.": `CacheAfter CacheTime ClockError SavedGrants
 			node.MaxDiskError node.MaxListedLeases node.MaxReportLocks node.maxValidates value.MaxData value.maxListed
 			node.MaxReportProblems problem.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
-			transport.MaxFrame transport.maxIdleBuffer transport.maxLen wire.MaxUnused wire.MaxSchedulerZones`,
+			transport.MaxFrame transport.maxIdleBuffer transport.maxLen wire.MaxUnused wire.MaxSchedulerZones
+			wire.MaxRenewed job.maxDeferred`,
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers proxy.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets access.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,

@@ -175,15 +175,14 @@ func (b *bystander) runJob(ctx context.Context) error {
 		_, err := b.locks.Mutex(b.unique()).DoOnce(ctx, dmutex.Schedule{Period: period}, sleepFor(work))
 		return err
 	}
-	lease, err := b.client.TryLock(ctx, b.unique(), client.Options{PrefetchToken: true})
+	lease, err := b.client.TryLock(ctx, b.unique(), client.Options{Job: &wire.JobRequest{Period: period, Asked: time.Now()}})
 	if status.CodeOf(err) == status.CodeOverloaded {
 		return dmutex.ErrOverloaded
 	} else if err != nil {
 		return err
 	}
-	_, err = lease.BeginJob(ctx, wire.BeginRequest{Period: period, Asked: time.Now(), Now: time.Now()})
 	time.Sleep(work)
-	return cmp.Or(err, lease.FinishJob(ctx, nil), lease.Unlock(ctx))
+	return cmp.Or(lease.FinishJob(ctx, nil), lease.Unlock(ctx))
 }
 
 // repeat runs all tasks several times, passes each error to failed, and returns the median times.

@@ -166,7 +166,7 @@ func TestRegularJobStaysListedForAYear(t *testing.T) {
 		for _, at := range ticks(t, "daily UTC", 5)[:tt.runs] {
 			h.call(t, "daily UTC", at)
 		}
-		job, _ := Read("job", h.stored.Data)
+		job := Read("job", h.stored.Data, time.Time{}).Job
 		UpdateOverdue(&job, h.stored.Expires.Add(-time.Second))
 		if got := h.stored.Expires.Sub(job.Overdue); got != time.Duration(tt.days)*24*time.Hour || job.State != status.JobOverdue {
 			t.Errorf("%+v: the job is %s for %v", tt, job.State, got)

@@ -55,6 +55,7 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	r := &invocation{opts: opts, files: files, attended: isAttended(files), asked: began, ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.waitReport.lastContact = r.asked
+		opts.job.Asked = r.asked
 	}
 	if err := r.prepareWork(); err != nil {
 		return err
@@ -161,14 +162,14 @@ func (r *invocation) acquireAndRun(ctx context.Context) error {
 	signals, stop := runner.Signals()
 	defer stop()
 	waiting, stopWaiting := r.cancelOnSignal(ctx, signals)
-	leases, err := r.acquireWhenDue(waiting)
+	leases, err := r.acquireDespiteCrowd(waiting)
 	if sig := stopWaiting(); sig != nil {
 		r.interrupted = true
 		err = exit.BySignal(sig)
 	}
 	switch {
 	case err != nil:
-		r.finishJob(ctx, leases.each[0], err)
+		leases.discardAttempt()
 		leases.release(ctx, nil)
 		return r.opts.applyBusyStatus(err)
 	case r.program == "":

@@ -39,6 +39,7 @@ type address struct {
 	creds      *credentials
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	transport  *http.Transport
+	renewals   *http.Transport // See [Client.transportFor].
 
 	// The mutex of the agentList guards these fields.
 	agents    []agent
@@ -116,7 +117,7 @@ func parseAddress(item string, cfg *Config, creds *credentials) (*address, error
 func socketAddress(path func() string, creds *credentials) *address {
 	a := &address{scheme: "http", hostPort: "localhost", authority: "localhost", socket: path, creds: creds}
 	a.agents = []agent{{address: a, ip: netip.IPv6Loopback(), ipPort: a.hostPort}}
-	a.transport = a.newTransport()
+	a.transport, a.renewals = a.newTransport(), a.newTransport()
 	return a
 }
 
@@ -180,7 +181,7 @@ func portAddress(item string, cfg *Config, creds *credentials) (*address, error)
 		a.tls.ServerName = cmp.Or(a.tls.ServerName, a.host)
 		a.tls.NextProtos = []string{"http/1.1", wire.ClientProtocol} // The transport speaks only HTTP/1.1.
 	}
-	a.transport = a.newTransport()
+	a.transport, a.renewals = a.newTransport(), a.newTransport()
 	return a, nil
 }
 

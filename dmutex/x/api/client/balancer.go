@@ -3,11 +3,14 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // This file recognizes a load balancer. Only the agent that has granted a lease knows it, so a
@@ -154,18 +157,36 @@ func (c *Client) askName(ctx context.Context, to agent, path string) string {
 	return response.agent
 }
 
-// checkNewConnection fails with [ErrLoadBalancer] if a new connection reaches another agent than
-// the one that has granted the lease.
-func (l *Lease) checkNewConnection(ctx context.Context) error {
-	known := l.client.responders.get(l.agent).name
-	if known == "" || l.agent.address.isSocket() {
+// checkBeforeAttempt fails with [ErrLoadBalancer] if two new connections reach different agents. A command
+// needs further connections, so its job could not start, and no release would remove its attempt.
+func (a *acquisition) checkBeforeAttempt(ctx context.Context) error {
+	if a.opts.Job == nil || a.opts.Process == (wire.Process{}) || a.agent.address.isSocket() {
 		return nil
 	}
-	l.agent.address.transport.CloseIdleConnections()
-	if name := l.client.askName(ctx, l.agent, lockPath(l.name)+"/renew"); name == "" || name == known {
+	limited, cancel := context.WithTimeout(ctx, min(a.timeout(), tryPatience))
+	defer cancel()
+	var names [2]string
+	var calls sync.WaitGroup
+	for i := range names {
+		calls.Go(func() { names[i] = a.client.askName(limited, a.agent, lockPath(a.name)+"/renew") })
+	}
+	calls.Wait()
+	if names[0] == "" || names[1] == "" || names[0] == names[1] {
 		return nil
 	}
-	return l.client.probeBalancer(ctx, l.agent, l.name, known)
+	return a.client.probeBalancer(ctx, a.agent, a.name, names[0])
+}
+
+// ErrOtherAgent means that a renewal has reached another agent than the one that has granted the lease. A load
+// balancer may have turned to its backup server, and may turn back before the deadline.
+var ErrOtherAgent = errors.New("if that address is a load balancer, list the address of each agent instead")
+
+// checkAgentName returns [ErrOtherAgent] if the latest response at the lease's address came from another node.
+func (l *Lease) checkAgentName() error {
+	if name := l.client.responders.get(l.agent).name; l.agentName != "" && name != l.agentName {
+		return fmt.Errorf("%.64s answers at %v in place of %.64s: %w", name, l.agent, l.agentName, ErrOtherAgent)
+	}
+	return nil
 }
 
 // checkName returns an error if a response is about another lock than the requested one.

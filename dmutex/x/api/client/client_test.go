@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // The tests with a real agent are in dmutex/x/api/server.
@@ -232,11 +231,11 @@ func TestEachCallEndsWithItsContext(t *testing.T) {
 		script string
 		call   func(context.Context, *Lease) error
 	}{
-		"Token":    {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
-		"BeginJob": {holds, func(ctx context.Context, l *Lease) error { return second(l.BeginJob(ctx, wire.BeginRequest{})) }},
-		"Monitor":  {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
-		"GiveUp":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
-		"Unlock":   {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
+		"Token":     {holds, func(ctx context.Context, l *Lease) error { return second(l.Token(ctx)) }},
+		"ForgetJob": {holds, func(ctx context.Context, l *Lease) error { return l.ForgetJob(ctx) }},
+		"Monitor":   {acquired + dials, func(ctx context.Context, l *Lease) error { return second(l.Monitor(ctx)) }},
+		"GiveUp":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return l.GiveUp(ctx, nil) }},
+		"Unlock":    {holds + "\n0 ended: ...", func(ctx context.Context, l *Lease) error { return Leases{l}.Unlock(ctx) }},
 	} {
 		scenarios = append(scenarios, scenario{name, one, hold(Options{}, func(sc *scriptedClient, l *Lease) { sc.returns(test.call(sc.ctx, l)) }), test.script})
 	}

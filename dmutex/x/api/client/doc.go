@@ -55,7 +55,7 @@
 // # Values and jobs
 //
 // Each lock has a small durable [status.Value], which only its holder can change: see
-// [Client.SetValue] and [Lease.SetValue]. [Lease.BeginJob] and [Lease.FinishJob] record the runs of
+// [Client.SetValue] and [Lease.SetValue]. [Options.Job] and [Lease.FinishJob] record the runs of
 // a job.
 //
 // [Lease.Delegate] lets other processes use the value under the holder's lease.

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/job"
 )
 
 func TestOverloadDelayDoublesWithinTheWait(t *testing.T) {
@@ -66,7 +68,7 @@ func TestPythonHasTheSameLimitsForAResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, limit := range map[string]time.Duration{"RESULT_PATIENCE": ResultPatience, "CLEANUP_TIME": CleanupTime} {
+	for name, limit := range map[string]time.Duration{"RESULT_PATIENCE": job.ResultPatience, "CLEANUP_TIME": CleanupTime} {
 		if want := fmt.Sprintf("\n%s = %v  #", name, limit.Seconds()); !strings.Contains(string(source), want) {
 			t.Errorf("_session.py lacks %q", want)
 		}

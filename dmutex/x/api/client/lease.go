@@ -33,9 +33,17 @@ type Lease struct {
 	supervised bool // The program enforces the deadline itself; see Options.Process.
 	onRenewal  func(error)
 
-	ctx          context.Context //nolint:containedctx // It is the lease's own context.
-	cancel       context.CancelCauseFunc
-	stopRenewing context.CancelFunc
+	agentName   string // The node that has granted the lease, or "" if that is unknown.
+	jobWarning  string
+	hasOldAgent bool // The agent lacks POST /v1/renew.
+
+	ctx    context.Context //nolint:containedctx // It is the lease's own context.
+	cancel context.CancelCauseFunc
+
+	// The mutex of the client's batches guards these fields.
+	batch        *batch // It is nil unless the lease is being renewed.
+	firstRenewal *time.Timer
+	renewedFrom  time.Time // When the first renewal is due.
 
 	stepDownCtx    context.Context //nolint:containedctx // It ends when stepDown is set.
 	signalStepDown context.CancelFunc
@@ -45,13 +53,14 @@ type Lease struct {
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
 
-	mu       sync.Mutex
-	deadline time.Duration
-	expiry   *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
-	token    uint64
-	stepDown wire.StepDown
-	observed bool // See wire.LeaseResponse.Observed.
-	released bool
+	mu          sync.Mutex
+	deadline    time.Duration
+	expiry      *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
+	token       uint64
+	stepDown    wire.StepDown
+	observed    bool // See wire.LeaseResponse.Observed.
+	released    bool
+	isUnstarted bool // See [Lease.DiscardAttempt].
 }
 
 func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
@@ -68,23 +77,28 @@ func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
 		onRenewal:   a.opts.OnRenewal,
 		storing:     make(chan struct{}, 1),
 		valueSecret: response.ValueSecret,
+		agentName:   a.client.responders.get(a.agent).name,
+		jobWarning:  response.Warning,
+		hasOldAgent: response.ExtensionMS == nil,
 	}
 	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
 	return l
 }
 
-// start begins to renew the lease. The lease's context inherits the values of ctx.
-func (l *Lease) start(ctx context.Context) {
-	values := context.WithoutCancel(ctx)
-	l.ctx, l.cancel = context.WithCancelCause(values)
-	renewing, stop := context.WithCancel(values)
-	l.stopRenewing = stop
+// start begins to renew the lease. The lease's context inherits the values of ctx. After an error, the
+// lock has been released.
+func (l *Lease) start(ctx context.Context) error {
+	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	if isShared := l.client.batches.join(l); isShared && l.hasOldAgent {
+		_ = l.discard(ctx, false)
+		return errOldAgent(l.agent, "renew several leases of one process")
+	}
 	if !l.supervised {
 		l.mu.Lock()
 		l.expiry = time.AfterFunc(l.deadline-l.client.cfg.Clock(), l.expire)
 		l.mu.Unlock()
 	}
-	go l.keepRenewing(renewing)
+	return nil
 }
 
 // Name returns the name of the lock.
@@ -273,6 +287,9 @@ func (l *Lease) release(ctx context.Context, request wire.ReleaseRequest) error 
 	l.cancel(ErrUnlocked)
 	defer l.stopRenewing() // Renewals continue meanwhile, because they report a loss.
 	request.Secret = l.secret
+	l.mu.Lock()
+	request.Unstarted = l.isUnstarted
+	l.mu.Unlock()
 	timeout := l.releaseTimeout()
 	err := l.acrossRestarts(ctx, func() error {
 		return l.client.callLease(ctx, l.agent, l.name, "release", request, &struct{}{}, timeout)

@@ -282,7 +282,6 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 		v, err := sc.Value(sc.ctx, "x", time.Minute)
 		sc.returns(string(v.Data), err)
 	}
-	at := func(second int) time.Time { return epoch.Add(time.Duration(second) * time.Second) }
 	play(t, []scenario{
 		{"Value acquires, reads and releases", one, value, `
 			0 A x/acquire {wait_ms:60000,ttl_ms:3000,label:value,secret:s1,poll_ms:2000,token_wait_ms:250,brief:true} -> lease
@@ -333,29 +332,24 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			15500 = unreachable(A, 15.5s)
 			15500 A GET x/value Lease-Secret=L Lease-Sequence=2 -> ok
 			15500 = <nil>`},
-		{"BeginJob starts over after a restart or a duplicate", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
-			check, err := l.BeginJob(sc.ctx, wire.BeginRequest{Period: "daily", Asked: at(1), Now: at(2)})
-			sc.returns(check.Run, err)
+		{"ForgetJob starts over after a restart or a duplicate", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			sc.returns(l.ForgetJob(sc.ctx))
 		}), resumable + watching + `
-			0 A x/begin Lease-Secret=L Lease-Sequence=1 {period:daily,asked:2000-01-01T00:00:01Z,now:2000-01-01T00:00:02Z} -> closed
-			50 A x/begin Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
-			50 A x/begin Lease-Secret=L Lease-Sequence=3 ... -> ok run:true
-			50 = true <nil>`},
-		{"BeginJob starts over only until the context is done", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
-			_, err := l.BeginJob(sc.ctx, wire.BeginRequest{})
-			sc.returns(err)
+			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> closed
+			50 A x/forget Lease-Secret=L Lease-Sequence=2 ... -> out_of_order
+			50 A x/forget Lease-Secret=L Lease-Sequence=3 ... -> ok
+			50 = <nil>`},
+		{"ForgetJob starts over only until the context is done", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			sc.returns(l.ForgetJob(sc.ctx))
 		}), resumable + `
-			0 A x/begin ... -> closed
+			0 A x/forget ... -> closed
 			10 cancel
 			10 = closed`},
-		{"a call of a job repeats a duplicate only once, and sends no invalid time", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+		{"ForgetJob repeats a duplicate only once", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
 			sc.returns(l.ForgetJob(sc.ctx))
-			_, err := l.BeginJob(sc.ctx, wire.BeginRequest{Asked: epoch.AddDate(9000, 0, 0)})
-			sc.returns(err)
 		}), resumable + `
 			0-1/1 A x/forget ... -> after 1 out_of_order
-			2 = out_of_order
-			2 = json: ...`},
+			2 = out_of_order`},
 		{"ForgetJob acquires, deletes and releases", one, func(sc *scriptedClient) { sc.returns(sc.ForgetJob(sc.ctx, "x", time.Second)) }, released + `
 			0 A x/acquire {wait_ms:1000,... -> lease
 			0 A x/forget Lease-Secret=L Lease-Sequence=1 {} -> no_storage

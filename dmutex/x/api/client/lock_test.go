@@ -383,8 +383,7 @@ func TestLockAllHoldsAllLocksOrNone(t *testing.T) {
 			10 cancel
 			10 A c/release {secret:s3} -> ok
 			10 A b/release {secret:L} -> silent
-			25 A a/watch ... -> silent
-			25 A b/watch ... -> silent
+			25 A /v1/renew ... -> silent
 			10 A a/release {secret:L} -> silent
 			1260 = [] stop`},
 		{"a silent agent does not delay the next one for long", two, lockAll(Options{}), `

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"time"
@@ -16,16 +17,20 @@ import (
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
-const (
-	// firstRenewalDelay postpones the first renewal of a lease. A lease that is released
-	// sooner costs only an acquire and a release call on one connection.
-	firstRenewalDelay = 25 * time.Millisecond
-	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
-	minRenewInterval = 5 * time.Millisecond
-	// maxPace is the longest TTL that sets the pace of renewals, as in package proxy. Frequent
-	// renewals keep the caller's deadline close to the agent's, so both survive the same outages.
-	maxPace = 3 * time.Second
-)
+// maxPace is the longest TTL that sets the pace of renewals, as in package proxy.
+const maxPace = 3 * time.Second
+
+// renewal is the result of a call for one lease.
+type renewal struct {
+	response wire.LeaseResponse
+	err      error
+	isFresh  bool // See [Lease.update].
+}
+
+// untilExtension returns [wire.LeaseResponse.ExtensionMS], or zero if the call has failed.
+func (r *renewal) untilExtension() time.Duration {
+	return time.Duration(*cmp.Or(r.response.ExtensionMS, new(int64))) * time.Millisecond
+}
 
 // warningOf returns the problem that a successful response reports, or nil.
 func warningOf(r *wire.LeaseResponse) error {
@@ -79,104 +84,140 @@ func (l *Lease) hasAged(r *wire.LeaseResponse) bool {
 	return time.Duration(r.ValidMS)*time.Millisecond-l.untilDeadline() > l.pace()/8
 }
 
-// keepRenewing makes one renewal after another. Each one is a long poll, so that a loss is
-// noticed immediately.
-func (l *Lease) keepRenewing(ctx context.Context) {
-	pause := min(firstRenewalDelay, l.ttl/64)
-	fresh := true
-	for async.Sleep(ctx, pause) {
-		var request wire.WatchRequest
-		if fresh {
-			request.WaitMS = ceilMS(l.renewInterval())
-		}
-		began := time.Now()
-		response, isFresh, err := l.renew(ctx, request)
-		fresh = isFresh
-		pause = minRenewInterval - time.Since(began)
-		if err != nil {
-			pause = min(retryPause, l.ttl/16)
-		}
-		if ctx.Err() != nil {
-			return
-		}
-		if l.onRenewal != nil {
-			l.onRenewal(errors.Join(err, warningOf(response)))
-		}
-		if reasonOf(err) == status.ReasonUnknown || errors.Is(err, ErrLoadBalancer) {
-			// The agent has crashed and forgotten the lease, or the calls reach other agents. The
-			// members honor the deadline anyway.
-			return
-		}
-	}
-}
-
-// renewInterval returns how long the agent should wait before it answers a renewal. When the
-// deadline is close, the caller must learn of its extension at once, so the client renews more
-// often.
-func (l *Lease) renewInterval() time.Duration {
-	if l.untilDeadline() < l.ttl/2 {
-		return l.pace() / 64
-	}
-	return l.pace() / 16
-}
-
 func (l *Lease) pace() time.Duration { return min(l.ttl, maxPace) }
 
-// renew sends a renewal, and waits for its response for half of the TTL, because the link may be
-// slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
+// renew renews the leases of one batch, and waits for the response for half of the TTL, because the link
+// may be slow. The connection may also be stuck in the backoff of TCP after an outage. While the response
 // is overdue, renew therefore tries other connections, and fails as soon as one of them works.
-func (l *Lease) renew(
-	ctx context.Context,
-	request wire.WatchRequest,
-) (response *wire.LeaseResponse, fresh bool, err error) {
+func renew(ctx context.Context, leases []*Lease, request wire.WatchRequest) []renewal {
 	wait := time.Duration(request.WaitMS) * time.Millisecond
-	if l.ttl > maxPace {
+	first := leases[0]
+	if first.ttl > maxPace {
 		var abandon context.CancelCauseFunc
 		ctx, abandon = context.WithCancelCause(ctx)
 		defer abandon(nil)
 		overdue := wait + maxPace/2
 		defer time.AfterFunc(overdue, func() {
-			l.renewUntilAnswered(ctx)
-			abandon(&UnreachableError{Addr: l.agent.String(), Timeout: overdue})
+			renewUntilAnswered(ctx, leases)
+			abandon(&UnreachableError{Addr: first.agent.String(), Timeout: overdue})
 		}).Stop()
 	}
-	return l.sendRenewal(ctx, request, wait+max(l.ttl/2, time.Second))
+	return sendRenewal(ctx, leases, request, wait+max(first.ttl/2, time.Second))
 }
 
 // renewUntilAnswered makes short calls until the agent responds or ctx is done.
-func (l *Lease) renewUntilAnswered(ctx context.Context) {
+func renewUntilAnswered(ctx context.Context, leases []*Lease) {
 	for {
-		_, _, err := l.sendRenewal(ctx, wire.WatchRequest{}, maxPace/2)
-		if (attempt{l.agent, err}).responded() || !async.Sleep(ctx, retryPause) {
+		results := sendRenewal(ctx, leases, wire.WatchRequest{}, maxPace/2)
+		if (attempt{err: results[0].err}).responded() || !async.Sleep(ctx, retryPause) {
 			return
 		}
 	}
 }
 
-// sendRenewal makes one call of POST /watch, which is a renewal with a long poll. It ends the lease
-// if the agent reports that the lease has ended.
-func (l *Lease) sendRenewal(
-	ctx context.Context,
-	request wire.WatchRequest,
-	timeout time.Duration,
-) (response *wire.LeaseResponse, fresh bool, err error) {
-	request.Secret = l.secret
-	response = &wire.LeaseResponse{}
-	sent := l.client.cfg.Clock()
-	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
-	l.checkDeadline()
-	if err == nil {
-		return response, l.update(response, sent), nil
+// sendRenewal makes one call, and applies its results to the leases. Only a request for one lease may have
+// a token or a command.
+func sendRenewal(ctx context.Context, leases []*Lease, request wire.WatchRequest, timeout time.Duration) []renewal {
+	first := leases[0]
+	sent := first.client.cfg.Clock()
+	var results []renewal
+	if len(leases) == 1 {
+		request.Secret = first.secret
+		results = make([]renewal, 1)
+		results[0].err = first.callRenewal(ctx, lockPath(first.name)+"/watch", request, &results[0].response, timeout)
+	} else {
+		results = renewSeveral(ctx, leases, request.WaitMS, timeout)
 	}
+	for i, l := range leases {
+		l.apply(&results[i], sent)
+	}
+	return results
+}
+
+// renewSeveral makes one call of POST /v1/renew.
+func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout time.Duration) []renewal {
+	request := wire.RenewAllRequest{Leases: make([]wire.LeaseKey, len(leases)), WaitMS: waitMS}
+	for i, l := range leases {
+		request.Leases[i] = wire.LeaseKey{Lock: l.name, Secret: l.secret}
+	}
+	var response wire.RenewAllResponse
+	err := leases[0].callRenewal(ctx, wire.RenewAllPath, request, &response, timeout)
 	switch {
-	case errors.Is(err, status.CodeLost) && reasonOf(err) != status.ReasonUnknown:
-		l.lose(err)
-	case errors.Is(err, ErrLoadBalancer) && !l.supervised: // A command must keep its grace period.
-		lost := status.CodeLost.Errorf("lock %q was lost", l.name).WithCause(errors.Unwrap(err))
+	case status.CodeOf(err) == status.CodeBadRequest && !errors.Is(err, ErrLoadBalancer):
+		err = fmt.Errorf("%w; if the agent was rolled back, roll its callers back too", err)
+	case err == nil && len(response.Leases) != len(leases):
+		err = &UnreachableError{Addr: leases[0].agent.String(), Err: errUnexpectedResponse}
+	}
+	results := make([]renewal, len(leases))
+	for i := range results {
+		switch {
+		case err != nil:
+			results[i].err = err
+		case response.Leases[i].Error != nil:
+			results[i].err = asLoss(response.Leases[i].Error)
+		case response.Leases[i].Lease == nil:
+			results[i].err = &UnreachableError{Addr: leases[0].agent.String(), Err: errUnexpectedResponse}
+		default:
+			results[i].response = *response.Leases[i].Lease
+		}
+	}
+	return results
+}
+
+// hasOldAgent reports whether the agent lacks POST /v1/renew, which came together with the field job.
+func (a *acquisition) hasOldAgent(ctx context.Context) bool {
+	request, err := newRequest(a.agent, http.MethodPost, wire.RenewAllPath,
+		wire.RenewAllRequest{Leases: []wire.LeaseKey{{Lock: a.name}}})
+	return err == nil && errors.Is(a.client.send(ctx, a.agent, request, &struct{}{}, responseSlack), status.CodeBadRequest)
+}
+
+func errOldAgent(at agent, task string) error {
+	return status.CodeBadRequest.Errorf("the agent at %v is too old to %s: "+
+		"upgrade the agents before their callers, and roll the callers back first", at, task)
+}
+
+// callRenewal makes a call on the connections for renewals, which no other calls can occupy.
+func (l *Lease) callRenewal(ctx context.Context, path string, body, result any, timeout time.Duration) error {
+	request, err := newRequest(l.agent, http.MethodPost, path, body)
+	if err != nil {
+		return err
+	}
+	return l.client.sendToOneAgent(context.WithValue(ctx, renewalKey{}, true), l.agent, l.name, request, result, timeout)
+}
+
+// renewalKey marks the context of a renewal.
+type renewalKey struct{}
+
+// transportFor returns the transport of a call, which must call done at its end. No flood of other calls
+// may take the connection of the renewals. While there are none, one call at a time uses that connection,
+// so that the first renewal need not wait for a new one.
+func (c *Client) transportFor(ctx context.Context, to *address) (_ *http.Transport, done func()) {
+	switch {
+	case ctx.Value(renewalKey{}) != nil:
+		return to.renewals, func() {}
+	case c.batches.renewing.Load() == 0 && c.batches.isLent.CompareAndSwap(false, true):
+		return to.renewals, func() { c.batches.isLent.Store(false) }
+	}
+	return to.transport, func() {}
+}
+
+// apply updates the lease, or ends it if the agent reports that it has ended.
+func (l *Lease) apply(r *renewal, sent time.Duration) {
+	l.checkDeadline()
+	switch {
+	case r.err == nil:
+		r.isFresh = l.update(&r.response, sent)
+		return
+	case errors.Is(r.err, status.CodeLost) && reasonOf(r.err) != status.ReasonUnknown:
+		l.lose(r.err)
+	case reasonOf(r.err) == status.ReasonUnknown:
+		r.err = cmp.Or(l.checkAgentName(), r.err)
+	case errors.Is(r.err, ErrLoadBalancer) && !l.supervised: // A command must keep its grace period.
+		lost := status.CodeLost.Errorf("lock %q was lost", l.name).WithCause(errors.Unwrap(r.err))
 		lost.Reason = status.ReasonExpired
 		l.lose(lost)
 	}
-	return &wire.LeaseResponse{}, false, err
+	r.response = wire.LeaseResponse{}
 }
 
 // renewReliably repeats a renewal until the agent responds, the lease ends, or ctx is done.
@@ -185,7 +226,7 @@ func (l *Lease) renewReliably(ctx context.Context, request wire.WatchRequest) er
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })()
 	for ctx.Err() == nil {
-		if _, _, err := l.renew(ctx, request); !isTemporary(err) {
+		if err := renew(ctx, []*Lease{l}, request)[0].err; !isTemporary(err) {
 			return err
 		}
 		async.Sleep(ctx, retryPause)

@@ -332,7 +332,7 @@ func responseText(verb, rest, kind string) string {
 	case "ok":
 		status, body = http.StatusOK, object("")
 	case "lease":
-		status, body = http.StatusOK, object(`secret:"L",valid_ms:60000,ttl_ms:64000`)
+		status, body = http.StatusOK, object(`secret:"L",valid_ms:60000,ttl_ms:64000,extension_ms:0`)
 	case "waiting":
 		status = http.StatusAccepted
 	}

@@ -208,6 +208,8 @@ type Request struct {
 	OnAdmitted func()
 	// Backlog reports that further calls wait for admission before they reach the node.
 	Backlog bool
+	// Job makes the call a run of a scheduled job. It may be nil.
+	Job *Job
 
 	// Ticket identifies the call across a restart. It is empty, or 1 to 128 bytes of text that are
 	// unique to the call. It is written to the state directory, so it must not be a secret.
@@ -217,6 +219,21 @@ type Request struct {
 	// call with the same ticket regains its place in the queue if it reaches the next process
 	// within a quarter of the [Pace] or half a second, whichever is longer.
 	Ticket string
+}
+
+// Job is a call that receives its lease only if it must run a scheduled job, as in dmutex.Mutex.DoOnce.
+// If the job is not due, the call fails with [status.CodeSkipped]. With [Request.Try], that includes a job
+// whose run for this period holds the lock.
+type Job struct {
+	Request wire.JobRequest
+	// Wait limits the waits for the lock and for the next attempt, but not the recording of an attempt.
+	// It is derived from the context of the call.
+	Wait context.Context //nolint:containedctx // A call has two limits.
+	// Begin calls [Lease.BeginJob] once the caller is known to be present. It sets the request's Now and
+	// Patience first.
+	Begin func(ctx context.Context, held Lease, request wire.BeginRequest) (wire.BeginResponse, error)
+	// Read calls read, which reads the job's record, within the limits of the caller.
+	Read func(ctx context.Context, read func(context.Context) error) error
 }
 
 // Backlog counts the calls that wait for admission in a proxy.
@@ -294,6 +311,9 @@ type Ending struct {
 	// Expired reports that the holder is gone and has not released the lock. The members then log an
 	// expiry.
 	Expired bool
+	// Unstarted reports that the holder has never started its job. The attempt is then removed in the
+	// background, and the lock is released afterwards.
+	Unstarted bool
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

@@ -297,7 +297,7 @@ func TestLeaseStaysWithItsAgentWhenTheNameMoves(t *testing.T) {
 		_, tokenErr := lease.Token(ctx)
 		_, writeErr := lease.SetValue(ctx, client.Write{Data: []byte("a")})
 		_, readErr := lease.Value(ctx)
-		_, jobErr := lease.BeginJob(ctx, beginNow())
+		jobErr := lease.ForgetJob(ctx)
 		monitor, monitorErr := lease.Monitor(ctx)
 		if _, atFirst := monitor.(lossyConn); errors.Join(tokenErr, writeErr, readErr, jobErr, monitorErr, lease.Unlock(ctx)) != nil || !atFirst {
 			t.Errorf("calls under the lease: %v, %v, %v, %v, %v, %T", tokenErr, writeErr, readErr, jobErr, monitorErr, monitor)

@@ -70,15 +70,14 @@ func (c caller) share() string {
 
 // authorize returns an error unless the caller may use a route for the named lock.
 func (c caller) authorize(to *route, name string) error {
-	ofLease := to.reach == oneLease || to.reach == oneValue
 	switch {
 	case to.role == access.RoleNone:
 		return nil
 	case c.statusOnly:
 		return authorizeStatusOnly(to)
-	case c.scope.Role == access.RoleNone, c.retired && !ofLease:
+	case c.scope.Role == access.RoleNone, c.retired && !to.isOfLease():
 		return errUnauthorized()
-	case to.reach == oneLock, ofLease:
+	case to.reach == oneLock, to.reach == oneLease, to.reach == oneValue:
 		return c.require(to.role, name)
 	case to.reach == allLocks && c.scope.Prefix != "":
 		return c.denied(to.role, "without a prefix, because the response can name any lock")

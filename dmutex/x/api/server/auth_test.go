@@ -118,7 +118,7 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 			t.Errorf("a write without a lease and with the replaced token: got %v, want unauthorized", err)
 		}
 		_, valueErr := holder.Value(t.Context())
-		if err := errors.Join(valueErr, runJob(t.Context(), holder)); err != nil {
+		if err := errors.Join(valueErr, holder.ForgetJob(t.Context())); err != nil {
 			t.Errorf("the holder with the replaced token: %v", err)
 		}
 		c.unlock(holder)

@@ -53,6 +53,10 @@ func validateAcquire(r *wire.AcquireRequest) error {
 			"shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
 	case r.Shared && wantsToken:
 		return errSharedToken()
+	case r.Job != nil:
+		if err := validateBegin(&wire.BeginRequest{JobRequest: *r.Job}); err != nil {
+			return err
+		}
 	}
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS),
 		validateWait("token_wait_ms", r.TokenWaitMS))
@@ -88,15 +92,15 @@ func validateSecret(secret string) error {
 // readBody decodes and validates a body. It rejects unknown fields, because ignoring one could
 // change the meaning of a call. It reads to the end, because only then does net/http notice a
 // disconnect.
-func readBody[B any](w http.ResponseWriter, r *http.Request, body *B, validate func(*B) error) error {
-	text, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes+1))
+func readBody[B any](w http.ResponseWriter, r *http.Request, limit int, body *B, validate func(*B) error) error {
+	text, err := io.ReadAll(io.LimitReader(r.Body, int64(limit)+1))
 	switch {
 	case err != nil:
 		return withStatus(http.StatusRequestTimeout,
 			badRequest("the body did not arrive within %v: %v", bodyTimeout, err))
-	case len(text) > maxBodyBytes:
+	case len(text) > limit:
 		return withStatus(http.StatusRequestEntityTooLarge,
-			badRequest("the body is too long: the limit is %d bytes", maxBodyBytes))
+			badRequest("the body is too long: the limit is %d bytes", limit))
 	case r.URL.RawQuery != "":
 		return badRequest("this call takes no query: send a JSON object as the body (fields: %s)", fieldsOf(body))
 	}
@@ -137,7 +141,9 @@ func fieldsOf(body any) string {
 	var names []string
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(body).Elem()) {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-		names = append(names, name)
+		if name != "" && name != "-" {
+			names = append(names, name)
+		}
 	}
 	return strings.Join(names, ", ")
 }
@@ -146,6 +152,9 @@ func fieldsOf(body any) string {
 func jsonType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Slice:
+		if t.Elem().Kind() != reflect.Uint8 {
+			return "an array"
+		}
 		return "a string in base64"
 	case reflect.String:
 		return "a string"

@@ -53,7 +53,7 @@ func (c *cluster) call(ctx context.Context, target, body string) *reply {
 	if err != nil || got.outcome != "200" && !c.spec.lists(r.URL.Path, response.StatusCode, got.Code) {
 		c.t.Errorf("%s: openapi.json does not list %s (%v)", target, got.outcome, err)
 	}
-	c.checkResponse(target, body, response.Header, got)
+	c.checkResponse(target, body, response.Header, got, time.Since(sent))
 	return got
 }
 

@@ -8,7 +8,8 @@
 //
 // POST /v1/locks/{name}/acquire, /renew, /watch and /release serve every caller, including
 // "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
-// lasts while it is renewed, or while its command runs.
+// lasts while it is renewed, or while its command runs. POST /v1/renew is /watch for several leases
+// (renewall.go).
 //
 // A call passes through these files: route.go routes it, bodies.go decodes it, leasecalls.go
 // implements it, table.go finds or admits its lease, and lease.go follows the lease from the wait

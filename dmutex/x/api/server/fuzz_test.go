@@ -27,7 +27,7 @@ func FuzzRequestBody(f *testing.F) {
 
 func checkBody[B any](t *testing.T, text []byte, body *B, validate func(*B) error) {
 	t.Helper()
-	err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), body, validate)
+	err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), maxBodyBytes, body, validate)
 	if err == nil && len(text) > maxBodyBytes || err != nil && status.CodeOf(err) != status.CodeBadRequest {
 		t.Errorf("%T of %d bytes: got %v", body, len(text), err)
 	}

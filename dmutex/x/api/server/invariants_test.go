@@ -44,7 +44,8 @@ func wantNothingLeft(t *testing.T, s *Server) {
 }
 
 // checkResponse checks what holds for all responses, and records the promise that one makes.
-func (c *cluster) checkResponse(target, body string, header http.Header, got *reply) {
+func (c *cluster) checkResponse(target, body string, header http.Header, got *reply, took time.Duration) {
+	waited, left := took.Milliseconds(), max(0, got.DeadlineNS-got.NowNS)/1e6
 	var request wire.RenewRequest
 	_ = json.Unmarshal([]byte(body), &request) // An invalid body gets no lease.
 	if got.ID != "" {
@@ -55,8 +56,8 @@ func (c *cluster) checkResponse(target, body string, header http.Header, got *re
 		"it must not be cached":            header.Get("Cache-Control") == "no-store",
 		"an error has a message":           (got.Code == "") == (got.Message == ""),
 		"only acquire reveals the secret":  got.Secret+got.ValueSecret == "" || strings.HasSuffix(target, "/acquire"),
-		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= min(got.TTLMS, c.ttl.Milliseconds())*9/11,
-		"deadline_ns agrees with valid_ms": got.NowNS == 0 || (max(0, got.DeadlineNS-got.NowNS)/1e6*9/11-got.ValidMS)/2 == 0,
+		"valid_ms allows for the drift":    0 <= got.ValidMS && got.ValidMS <= (min(got.TTLMS, c.ttl.Milliseconds())+waited)*9/11,
+		"deadline_ns agrees with valid_ms": got.NowNS == 0 || got.ValidMS <= (left+waited)*9/11+1 && got.ValidMS >= left*9/11-1,
 	} {
 		if !holds {
 			c.t.Errorf("%s: the response %s breaks the rule that %s", target, got.text, rule)

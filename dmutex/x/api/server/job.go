@@ -42,10 +42,19 @@ func validateTime(field string, t time.Time) error {
 	return nil
 }
 
-// begin serves POST /v1/locks/{name}/begin. It logs a skipped or deferred run, because
-// "dmutex lock" prints nothing under cron.
+// begin serves POST /v1/locks/{name}/begin.
 func (s *Server) begin(ctx context.Context, name string, held proxy.Lease, request *wire.BeginRequest) (any, error) {
-	response, err := held.BeginJob(ctx, *request)
+	return s.beginAndLog(ctx, name, held, *request)
+}
+
+// beginAndLog logs a skipped or deferred run, because "dmutex lock" prints nothing under cron.
+func (s *Server) beginAndLog(
+	ctx context.Context,
+	name string,
+	held proxy.Lease,
+	request wire.BeginRequest,
+) (wire.BeginResponse, error) {
+	response, err := held.BeginJob(ctx, request)
 	if err == nil && !response.Run {
 		s.logJob(ctx, name, held).Info("the job was " + response.Reason())
 	} else if callerOf(ctx).scope.Role != access.RoleAdmin { // An attempt without a result also uses up the job.

@@ -1,8 +1,8 @@
 package server
 
 import (
-	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,17 +11,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
-// beginNow returns the request of a job that has one attempt in each minute.
-func beginNow() wire.BeginRequest {
-	return wire.BeginRequest{Period: "1m", Attempts: 1, Asked: time.Now(), Now: time.Now()}
-}
-
-// runJob records a successful run under a lease.
-func runJob(ctx context.Context, lease *client.Lease) error {
-	if response, err := lease.BeginJob(ctx, beginNow()); !response.Run {
-		return err
-	}
-	return lease.FinishJob(ctx, nil)
+// asJob returns the options of a job that has one attempt in each minute.
+func asJob() client.Options {
+	return client.Options{Job: &wire.JobRequest{Period: "1m", Attempts: 1, Asked: time.Now()}}
 }
 
 func (c *cluster) wantJob(name string, want status.JobState) status.Job {
@@ -35,28 +27,14 @@ func (c *cluster) wantJob(name string, want status.JobState) status.Job {
 
 func TestJobIsRecordedAcrossARestart(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
-		ctx, lease, request := t.Context(), c.lock(client.Options{}), beginNow()
-		wantRun := func(want bool) {
-			t.Helper()
-			if response, err := lease.BeginJob(ctx, request); err != nil || response.Run != want {
-				t.Errorf("got %+v and %v, want a run: %t", response, err, want)
-			}
-		}
-		wantRun(true)
-		c.stop()
-		c.start()
-		wantRun(true) // A caller that has missed the response repeats its call, and has the same attempt.
+		ctx, lease := t.Context(), c.lock(asJob())
+		c.restart()
 		c.wantJob("x", status.JobRunning)
 		c.stop()
 		recorded := inBackground(func() error { return lease.FinishJob(ctx, nil) })
 		c.start()
 		if err := errors.Join(<-recorded, lease.FinishJob(ctx, errors.New("too late"))); err != nil {
 			t.Errorf("FinishJob during a restart: %v", err)
-		}
-		wantRun(false)
-		request.Now = request.Now.Add(time.Hour)
-		if _, err := lease.BeginJob(ctx, request); status.CodeOf(err) != status.CodeClocksDisagree {
-			t.Errorf("with a clock that is an hour ahead: got %v, want the code %s", err, status.CodeClocksDisagree)
 		}
 		c.wantValue("", nil)(lease.SetValue(ctx, client.Write{})) // The value is separate from the record.
 		if err := c.client.ForgetJob(ctx, "x", time.Second); !errors.Is(err, status.CodeBusy) {
@@ -79,5 +57,21 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 			t.Error(err)
 		}
 		c.wantJob("x", "")
+	})
+}
+
+func TestBeginCallIsRepeatedAcrossARestart(t *testing.T) {
+	withJobs(t, func(_ *testing.T, c *cluster) {
+		lease := c.want("200", "x/acquire", "{}")
+		begin := storageCall{"POST", "begin", beginBody}
+		c.wantStorage(`"run":true`, begin, lease.Secret, 1)
+		c.restart()
+		c.wantStorage(`"run":true`, begin, lease.Secret, 2) // The caller has missed the response.
+		c.wantStorage("200 ", storageCall{"POST", "finish", finishBody}, lease.Secret, 3)
+		c.wantStorage(`"run":false`, begin, lease.Secret, 4)
+		begin.body = strings.Replace(beginBody, `"now":"2000-01-01`, `"now":"2000-01-02`, 1)
+		c.wantStorage("clocks_disagree", begin, lease.Secret, 5)
+		c.wantRuns(1, "at the end")
+		c.want("200", "x/release", lease.body())
 	})
 }

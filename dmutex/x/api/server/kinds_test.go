@@ -81,7 +81,8 @@ func TestCallsThatNeedAnExclusiveLeaseAreRefused(t *testing.T) {
 			lease := c.lock(opts)
 			_, readErr := lease.Value(t.Context())
 			_, writeErr := lease.SetValue(t.Context(), client.Write{Data: []byte("1")})
-			_, dueErr := lease.BeginJob(t.Context(), beginNow())
+			opts.Job = asJob().Job
+			_, dueErr := c.client.TryLock(t.Context(), "y", opts)
 			doneErr := lease.FinishJob(t.Context(), nil)
 			for _, err := range []error{readErr, writeErr, dueErr, doneErr} {
 				if status.CodeOf(err) != status.CodeBadRequest {

@@ -44,7 +44,8 @@ type lease struct {
 	waitingAt  time.Time    // When the node last updated the field waiting.
 	admittedAt atomic.Int64 // When the node admitted the request, as a reading of Config.Clock.
 	cancelWait context.CancelCauseFunc
-	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil if wait_ms is 0.
+	waitTimer  *time.Timer // It ends the wait when wait_ms has passed. It is nil if wait_ms is 0.
+	job        *jobCaller  // It is nil unless this agent has received the request, and it names a job.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
 
 	// These fields are set once the lock is held.
@@ -53,6 +54,8 @@ type lease struct {
 	stopNotify       func() bool   // It cancels the callback that runs when the node's lease ends.
 	reported         bool          // A response has told the caller that it holds the lock.
 	reportedStepDown wire.StepDown // The request to step down in the latest response.
+	follower         *follower     // The call for several leases that waits for this one, or nil.
+	extension        extension
 	fetchingToken    bool
 	tokenRefusal     *status.Error // The reason why the members issue no fencing token, or nil.
 
@@ -76,6 +79,8 @@ type terms struct {
 	// Polls is true if the caller acquired with poll_ms. Such a caller always has a call open, so
 	// one connection is reserved for it.
 	Polls bool `json:"polls,omitempty"`
+	// Job is true if the acquire call has named a job.
+	Job bool `json:"job,omitempty"`
 	// SameClock is true if the caller reads the same clock as the agent.
 	SameClock bool `json:"shared_clock,omitempty"`
 	// Remote is true if the caller runs on another host.
@@ -101,16 +106,22 @@ type terms struct {
 func (l *lease) startWaiting(request *wire.AcquireRequest, granted permit) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
+	wait, endWait := context.WithCancelCause(ctx)
 	l.progress = request.Progress && request.WaitMS > 0
 	var awaitPermit func() error
 	if granted.free == nil {
 		call := l.server.newCallOf(l.name, l.prefix, request, 0)
-		granted, awaitPermit = l.server.requestPermit(call, newHandlerBlocker(ctx.Done(), nil))
+		granted, awaitPermit = l.server.requestPermit(call, newHandlerBlocker(wait.Done(), nil))
 		l.waiting.Overloaded = awaitPermit != nil
 	}
 	opts := l.options(request, granted)
+	if request.Job != nil {
+		opts.Job = l.newJob(wait, *request.Job)
+	} else {
+		ctx = wait
+	}
 	if !opts.Try {
-		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { cancel(context.DeadlineExceeded) })
+		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { endWait(context.DeadlineExceeded) })
 	}
 	go func() {
 		if awaitPermit != nil {
@@ -184,7 +195,7 @@ func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// The wait may end before the poll would, and a promoted caller must not move to another agent.
-	urgent := l.progress || w.Warning != l.waiting.Warning || w.Promoted != l.waiting.Promoted
+	urgent := l.progress || w.Warning != l.waiting.Warning || w.Promoted != l.waiting.Promoted || w.Deferred
 	queued := l.waiting.Holder == "" && w.Holder != ""
 	l.waiting = w
 	l.waitingAt = time.Now()
@@ -205,6 +216,10 @@ func (l *lease) stillWaiting() error {
 		w.Since += age
 	}
 	response := status.CodeWaiting.Errorf("the request is still queued; repeat the call")
+	if l.job != nil && l.job.isBeginning {
+		response.Beginning = true
+		return response
+	}
 	response.Waiting = w
 	if w.Holder != "" && len(w.Missing)+len(w.Starting) == 0 {
 		return response
@@ -237,7 +252,7 @@ func (l *lease) onResult(held proxy.Lease, err error) {
 	case err != nil:
 		l.end(ErrorOf(err))
 	case l.ended != nil:
-		_ = held.Unlock() // The caller has given up, and was never told that it holds the lock.
+		_ = held.End(proxy.Ending{Unstarted: true}) // The caller has given up, and was never told of the lease.
 	default:
 		l.stopWaiting()
 		l.adopt(held)
@@ -311,6 +326,7 @@ func (l *lease) unlock(reason status.Reason, ending proxy.Ending) bool {
 	}
 	if l.held != nil {
 		l.stopNotify()
+		ending.Unstarted = ending.Unstarted || !l.reported
 		failed := l.held.End(ending) != nil
 		if ending.GaveUp { // The caller knows that it has lost the lock.
 			failed = isSuspended(l.held)
@@ -361,6 +377,7 @@ func isWaitFailure(response *status.Error) bool {
 func (l *lease) notify() {
 	close(l.changed)
 	l.changed = make(chan struct{})
+	l.tellFollower()
 }
 
 // await blocks until done returns true, the lease ends, the timeout passes, ctx is done, or the
@@ -432,40 +449,6 @@ func (l *lease) isValid() bool {
 	defer l.mu.Unlock()
 	l.sync()
 	return l.ended == nil && l.reported && l.held.Remaining() > 0
-}
-
-// report returns the response that promises the lock to the caller. The caller must hold l.mu.
-func (l *lease) report() *wire.LeaseResponse {
-	cfg := &l.server.cfg
-	l.reported = true
-	l.reportedStepDown = l.stepDown()
-	deadline := l.held.Deadline()
-	if l.supervisesCommand() {
-		// The promise must hold even if the command exits and its caller never renews again.
-		l.terms.Expires = max(l.terms.Expires, deadline)
-	}
-	deadline = min(deadline, l.terms.Expires)
-	now := cfg.Clock()
-	response := &wire.LeaseResponse{
-		ID:    l.held.ID(),
-		Slot:  l.held.Slot(),
-		TTLMS: l.terms.TTL.Milliseconds(),
-		Token: l.terms.Token,
-		// The agent's clock may run fast while the caller's clock runs slow.
-		ValidMS:    int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
-		Observed:   l.seesCaller(),
-		Resumable:  cfg.Node.Suspends(),
-		StepDown:   l.reportedStepDown,
-		Restarting: l.suspended,
-	}
-	if l.terms.SameClock {
-		response.NowNS = int64(now)
-		response.DeadlineNS = int64(deadline)
-	}
-	if losing := l.held.Renewal(); losing.Since > 0 {
-		response.Losing = &losing
-	}
-	return response
 }
 
 func isSuspended(held proxy.Lease) bool {

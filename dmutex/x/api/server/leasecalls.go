@@ -80,6 +80,9 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 	}
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
+	if err := l.noteCall(callerOf(ctx), request); err != nil {
+		return nil, err
+	}
 	l.terms.Remote = remote
 	if err := l.useToken(callerOf(ctx)); err != nil {
 		l.abandon()
@@ -104,6 +107,9 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 	}
 	if l.held == nil {
 		l.extend(s.ttl())
+		if l.job != nil && l.job.isAwaited { // The request blocks the lock, and no response has promised it.
+			l.shorten(l.pace())
+		}
 		return nil, l.stillWaiting()
 	}
 	// An HTTP proxy may accept this response although the caller has disconnected. A long ttl_ms
@@ -116,14 +122,23 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 	if !l.reported || s.cfg.Clock() < l.adoptedAt+l.ttl() {
 		l.extend(l.ttl())
 	}
-	response := l.report()
+	return l.grant(secret, request), nil
+}
+
+// grant returns the response to an acquire call that has succeeded. The caller must hold l.mu.
+func (l *lease) grant(secret string, request *wire.AcquireRequest) *wire.LeaseResponse {
+	s, name := l.server, l.name
+	response := l.report(s.cfg.Clock())
+	if l.job != nil {
+		response.Warning = l.job.warning
+	}
 	if admitted := time.Duration(l.admittedAt.Load()); request.UntilQueued && admitted != 0 {
 		response.ServiceMS = (s.cfg.Clock() - admitted).Milliseconds()
 	}
 	response.Lock = name
 	response.Secret = secret + l.secretSuffix()
 	response.ValueSecret = derive(name, secret) + l.secretSuffix()
-	return response, nil
+	return response
 }
 
 // openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease
@@ -138,6 +153,7 @@ func (s *Server) openAndLockLease(
 		TTL:       milliseconds(max(0, request.TTLMS)),
 		Shared:    request.Shared,
 		Polls:     request.PollMS > 0,
+		Job:       request.Job != nil,
 		SameClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.prefix = from.scope.Prefix
@@ -210,7 +226,7 @@ func (l *lease) awaitToken(ctx context.Context, request *wire.AcquireRequest) er
 // lock if it was acquired. The caller must hold l.mu.
 func (l *lease) refuse(response *status.Error) {
 	if l.ended == nil && l.held != nil {
-		_ = l.held.Unlock() // Nobody works under the lease, so it does not matter if it was lost.
+		_ = l.held.End(proxy.Ending{Unstarted: true}) // Nobody works under the lease, so a loss is harmless.
 	}
 	l.end(response)
 }
@@ -235,6 +251,7 @@ func (s *Server) renew(ctx context.Context, name string, request *wire.RenewRequ
 // renewAndWait serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its
 // response until the lease changes or wait_ms has passed.
 func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.WatchRequest) (any, error) {
+	arrived := s.cfg.Clock()
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -242,17 +259,11 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
-	if err := l.checkSecret(request.Secret); err != nil {
-		return nil, err
-	}
-	if err := l.useToken(callerOf(ctx)); err != nil {
+	if err := l.renew(callerOf(ctx), request.Secret); err != nil {
 		return nil, err
 	}
 	if request.Token && l.terms.Shared {
 		return nil, errSharedToken()
-	}
-	if err := l.renew(); err != nil {
-		return nil, err
 	}
 	if request.Command != (wire.Command{}) {
 		if err := l.register(request.Command); err != nil {
@@ -270,21 +281,33 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	// The error means that too many calls are blocking already. This call then responds at once,
 	// like a plain renewal.
 	_ = l.await(ctx, pollTime(ctx, request.WaitMS), changed)
-	l.sync()
-	if l.ended != nil && !l.suspended {
-		return nil, l.ended
-	}
-	if err := callerOf(ctx).validity.check(); err != nil {
+	if err := cmp.Or(l.endOfWatch(), callerOf(ctx).validity.check()); err != nil {
 		return nil, err
 	}
 	if request.Token && l.tokenRefusal != nil {
 		return nil, l.tokenRefusal
 	}
-	return l.report(), nil
+	return l.report(arrived), nil
 }
 
-// renew restarts the TTL of the lease. The caller must hold l.mu.
-func (l *lease) renew() error {
+// endOfWatch returns the error for a lease that has ended since its renewal. The deadline of a lease that
+// was saved for the next agent still holds. The caller must hold l.mu.
+func (l *lease) endOfWatch() error {
+	l.sync()
+	if l.ended != nil && !l.suspended {
+		return l.ended
+	}
+	return nil
+}
+
+// renew restarts the TTL of the lease for a caller that has its secret. The caller must hold l.mu.
+func (l *lease) renew(from caller, secret string) error {
+	if err := l.checkSecret(secret); err != nil {
+		return err
+	}
+	if err := l.useToken(from); err != nil {
+		return err
+	}
 	l.sync()
 	switch {
 	case l.ended != nil:
@@ -311,7 +334,8 @@ func (s *Server) release(_ context.Context, name string, request *wire.ReleaseRe
 	if err := l.checkSecret(request.Secret); err != nil && namesLease(request.Secret) {
 		return nil, err
 	}
-	if !l.unlock(status.ReasonReleased, proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp}) {
+	ending := proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp, Unstarted: request.Unstarted}
+	if !l.unlock(status.ReasonReleased, ending) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
 	return &wire.ReleaseResponse{Released: true}, nil

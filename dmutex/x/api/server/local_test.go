@@ -141,14 +141,13 @@ func TestLogNamesTheUserOnTheSocket(t *testing.T) {
 		member, root := client.New(client.Config{Dial: socket.as(memberUID)}), client.New(client.Config{Dial: socket.as(0)})
 		defer member.Close()
 		defer root.Close()
-		lease, err := member.Lock(t.Context(), "x", client.Options{})
+		lease, err := member.Lock(t.Context(), "x", asJob())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer lease.Abandon()
 		synctest.Sleep(time.Second) // The renewals have their connection now.
-		_, err = lease.BeginJob(t.Context(), wire.BeginRequest{Period: "ever", Asked: time.Now(), Now: time.Now()})
-		err = errors.Join(err, lease.FinishJob(t.Context(), nil), lease.ForgetJob(t.Context()))
+		err = errors.Join(lease.FinishJob(t.Context(), nil), lease.ForgetJob(t.Context()))
 		_, forceErr := root.ForceUnlock(t.Context(), "x", lease.ID(), "somebody")
 		if err = errors.Join(err, forceErr); err != nil {
 			t.Fatal(err)

@@ -69,7 +69,7 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 	var names []string
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(value).Elem()) {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
-		if name == "" {
+		if name == "" || name == "-" {
 			continue
 		}
 		names = append(names, name)
@@ -119,6 +119,8 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 	}
 	for name, body := range map[string]any{
 		"WriteRequest": &wire.WriteRequest{}, "Value": &wire.ValueResponse{}, "JobList": &wire.JobList{},
+		"JobRequest": &wire.JobRequest{}, "RenewAllRequest": &wire.RenewAllRequest{}, "LeaseKey": &wire.LeaseKey{},
+		"Renewals": &wire.RenewAllResponse{}, "Renewal": &wire.Renewal{},
 		"ValueList": &wire.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
 	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)

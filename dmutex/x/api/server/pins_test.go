@@ -38,7 +38,7 @@ func TestFormatsArePinned(t *testing.T) {
 // A caller of a later version may send a field that changes the meaning of its call.
 func TestUnknownFieldIsRefusedWithTheVersion(t *testing.T) {
 	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"zone": "eu"}`))
-	err := readBody(httptest.NewRecorder(), request, new(wire.AcquireRequest), nil)
+	err := readBody(httptest.NewRecorder(), request, maxBodyBytes, new(wire.AcquireRequest), nil)
 	if want := `"zone" is unknown to this agent, which runs dmutex ` + proxy.Version(); !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}

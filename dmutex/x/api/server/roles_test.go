@@ -30,6 +30,7 @@ func permissions() map[string]string {
 		"POST /v1/locks/{name}/acquire":      "-YY -YY --- ... .-- .",
 		"POST /v1/locks/{name}/renew":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/watch":        "-YY -YY --- .YY .-- .",
+		"POST /v1/renew":                     "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/release":      "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/begin":        "-YY -YY --- .YY .-- .",
 		"POST /v1/locks/{name}/finish":       "-YY -YY --- .YY .-- .",
@@ -93,6 +94,9 @@ func (c *cluster) send(token, request, body string, header ...string) (int, stri
 func (c *cluster) access(request, name string, tokens ...string) (got string) {
 	c.t.Helper()
 	body := map[bool]string{true: `{"data":"YQ=="}`}[strings.HasPrefix(request, "PUT")]
+	if strings.HasSuffix(request, wire.RenewAllPath) {
+		body = fmt.Sprintf(`{"leases":[{"lock":"billing/y"},{"lock":%q}]}`, name)
+	}
 	for _, token := range tokens {
 		acquired := c.nodes.Node("n01").Status().Acquired
 		code, text := c.send(token, strings.ReplaceAll(request, "{name}", url.QueryEscape(name)), body)
@@ -212,8 +216,8 @@ func TestNoSpellingEscapesAPrefix(t *testing.T) {
 func TestListingsRevealNothingOutsideThePrefix(t *testing.T) {
 	inCluster(t, clusterOptions{members: 1, state: onDisk}, func(t *testing.T, c *cluster) {
 		for _, name := range []string{"billing/x", "hidden"} {
-			lease, err := c.client.Lock(t.Context(), name, client.Options{})
-			if err != nil || runJob(t.Context(), lease) != nil {
+			lease, err := c.client.Lock(t.Context(), name, asJob())
+			if err != nil || lease.FinishJob(t.Context(), nil) != nil {
 				t.Fatalf("cannot run the job %s: %v", name, err)
 			}
 			defer c.unlock(lease)

@@ -31,6 +31,11 @@ type route struct {
 	serve        handler
 }
 
+// isOfLease reports whether the route serves the holder of a lease.
+func (to *route) isOfLease() bool {
+	return to.reach == oneLease || to.reach == leases || to.reach == oneValue
+}
+
 // handler serves a request that has been authorized. The name is that of the lock in the path.
 type handler func(w http.ResponseWriter, r *http.Request, name string)
 
@@ -42,6 +47,7 @@ const (
 	listing               // The handler omits the names that are outside the token's prefix.
 	oneLock               // The name in the path must be within the token's prefix.
 	oneLease              // Like oneLock, but a retired token is accepted for an existing lease.
+	leases                // Like oneLease, but the handler checks the names in the body.
 	oneValue              // Like oneLease, but a value secret replaces the token. The handler checks that secret.
 	noLocks               // The route reveals no name of a lock.
 )
@@ -53,6 +59,7 @@ func (s *Server) newRoutes() []route {
 		{post, acquirePattern, access.RoleLock, oneLease, s.serveAcquire},
 		{post, lockPattern + "/renew", access.RoleLock, oneLease, withBody(validateRenew, s.renew)},
 		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.renewAndWait)},
+		{post, wire.RenewAllPath, access.RoleLock, leases, s.serveRenewAll},
 		{post, lockPattern + "/release", access.RoleLock, oneLease, withBody(validateRelease, s.release)},
 		{post, lockPattern + "/begin", access.RoleLock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", access.RoleLock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
@@ -97,7 +104,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
 	if to.role != access.RoleNone && from.scope.Role != access.RoleNone && !from.statusOnly {
 		authenticateConn(w, r, from.scope.Prefix)
 	}
-	if to.reach == oneLease || to.reach == oneValue {
+	if to.isOfLease() {
 		w.Header().Set(wire.AgentHeader, url.PathEscape(s.cfg.Node.Name()))
 	}
 	if err := s.pools.awaitTurn(r.Context(), from.share()); err != nil {
@@ -187,20 +194,24 @@ func serveCall[B any](
 	validate func(*B) error,
 	call callFunc[B],
 ) {
-	if err := readBody(w, r, body, validate); err != nil {
+	if err := readBody(w, r, maxBodyBytes, body, validate); err != nil {
 		writeError(w, err)
 		return
 	}
 	began := time.Now()
 	result, err := call(r.Context(), name, body)
-	if time.Since(began) >= minPollTime {
-		// A polling caller keeps its connection even if all connections are in use. Otherwise each
-		// renewal would have to wait behind new connections.
-		w.Header().Del("Connection")
-	}
+	keepIfPolling(w, time.Since(began))
 	if err != nil {
 		writeJSON(w, statusOf(err), bodyOf(err))
 		return
 	}
 	writeJSON(w, http.StatusOK, result)
+}
+
+// keepIfPolling lets a polling caller keep its connection even if all connections are in use. Otherwise
+// each renewal would have to wait behind new connections.
+func keepIfPolling(w http.ResponseWriter, took time.Duration) {
+	if took >= minPollTime {
+		w.Header().Del("Connection")
+	}
 }

@@ -65,7 +65,7 @@ func errShareUsedUp(prefix, resource string) *status.Error {
 
 // pools are the shares of the resources whose limits are enforced elsewhere, mostly by the node.
 type pools struct {
-	turns, watches, cached, pages, slots, exits, updates, scans, inspections, actions pool
+	turns, watches, cached, pages, slots, exits, renewals, updates, scans, inspections, actions pool
 }
 
 // newPools returns the pools of a server. A unit that lingers after its call limits a rate, or
@@ -78,6 +78,7 @@ func newPools() *pools {
 		pages:       pool{resource: "responses to status pages", limit: 16},
 		slots:       pool{resource: "requests for slots of semaphores", limit: maxRequestedSlots},
 		exits:       pool{resource: "waits for the exit of a process", limit: maxExitMonitors},
+		renewals:    pool{resource: "renewals of several leases", limit: maxRenewAllReads},
 		updates:     pool{resource: "updates of values and jobs", limit: proxy.MaxUpdates},
 		scans:       pool{resource: "reads of values", limit: proxy.MaxScans},
 		inspections: pool{resource: "inspections", limit: proxy.MaxInspections, linger: time.Second},

@@ -58,7 +58,7 @@ func (c *cluster) useEverything(token, name string) {
 	caller := c.clientWith(token)
 	ctx, cancel := context.WithTimeout(c.t.Context(), 100*time.Millisecond)
 	defer cancel()
-	lease, err := caller.TryLock(ctx, name, client.Options{})
+	lease, err := caller.TryLock(ctx, name, asJob())
 	if err != nil {
 		c.t.Errorf("%s: %v", name, err)
 		return
@@ -66,7 +66,7 @@ func (c *cluster) useEverything(token, name string) {
 	defer c.unlock(lease)
 	_, writeErr := lease.SetValue(ctx, client.Write{Data: []byte("a")})
 	_, peekErr := caller.PeekValue(ctx, name)
-	if err := errors.Join(writeErr, peekErr, runJob(ctx, lease)); err != nil {
+	if err := errors.Join(writeErr, peekErr, lease.FinishJob(ctx, nil)); err != nil {
 		c.t.Errorf("%s: %v", name, err)
 	}
 	for _, request := range []string{"GET /v1/locks/" + name + "/holders", "GET /v1/cluster?cached&lock=" + name} {

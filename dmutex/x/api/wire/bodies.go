@@ -56,6 +56,10 @@ type AcquireRequest struct {
 	BootID string `json:"boot_id,omitempty"`
 	// Process is the calling process, which the agent then observes. It requires BootID.
 	Process Process `json:"process,omitzero"`
+	// Job makes the call a run of a scheduled job. The caller receives the lease only if it must run
+	// the job, and its attempt is then recorded. If the job is not due, the code is
+	// [status.CodeSkipped]. WaitMS also limits the delay after another caller's failure.
+	Job *JobRequest `json:"job,omitempty"`
 }
 
 // UnknownPID stands for a process that may be running, but whose ID is unknown.
@@ -118,6 +122,9 @@ type LeaseResponse struct {
 	ID string `json:"id"`
 	// ValidMS is how long the caller may act, counted from the moment at which it sent the request.
 	ValidMS int64 `json:"valid_ms"`
+	// ExtensionMS is when the members will probably have extended the lease, counted like ValidMS. A
+	// poll that ends sooner brings no later deadline. It is nil only at an agent without POST /v1/renew.
+	ExtensionMS *int64 `json:"extension_ms,omitempty"`
 	// TTLMS is how long each renewal keeps the lease.
 	TTLMS int64 `json:"ttl_ms"`
 	// Slot is the slot of the semaphore, from 1 to the limit. It is zero without a limit.
@@ -128,6 +135,8 @@ type LeaseResponse struct {
 	// ServiceMS is the time from the admission of the request by the agent's node to this response.
 	// It is set only for [AcquireRequest.UntilQueued].
 	ServiceMS int64 `json:"service_ms,omitempty"`
+	// Warning is [BeginResponse.Warning]. Only the response to acquire with a job includes it.
+	Warning string `json:"warning,omitempty"`
 	// Losing is nil unless too few members respond to extend the lease. Its Since is the time since
 	// the members last renewed the lease, and its Missing names the members that do not respond.
 	Losing *status.Waiting `json:"losing,omitempty"`
@@ -170,6 +179,8 @@ type ReleaseRequest struct {
 	// GaveUp reports that the caller has aborted its work, for example because the deadline was near
 	// or its service was unhealthy. The agent then counts the lease as lost.
 	GaveUp bool `json:"gave_up,omitempty"`
+	// Unstarted reports that the caller has never started its job. The agent then removes the attempt.
+	Unstarted bool `json:"unstarted,omitempty"`
 }
 
 // MaxDetailBytes is the limit of [ReleaseRequest.Detail].

@@ -26,9 +26,8 @@ const DefaultRetryDelay = 30 * time.Second
 // start the job before the agent listens.
 const JobAgentWait = 5 * time.Minute
 
-// BeginRequest asks to begin a run of a job, and is the body of POST /v1/locks/{name}/begin. The
-// times are readings of the caller's wall clock.
-type BeginRequest struct {
+// JobRequest describes one call of a scheduled job. The times are readings of the caller's wall clock.
+type JobRequest struct {
 	// Period is the period in which the job runs once. See package period. If it names no time zone,
 	// that of Asked applies.
 	Period string `json:"period"`
@@ -41,37 +40,45 @@ type BeginRequest struct {
 	// earlier run in the period if that is lower.
 	Attempts int `json:"attempts,omitempty"`
 	// RetryDelayMS is the delay after the first failure of a period. Each further failure doubles it.
-	// If it is nil, the caller is never deferred.
+	// If it is nil, an acquire call uses [DefaultRetryDelay], and a begin call is never deferred.
 	RetryDelayMS *int64 `json:"retry_delay_ms,omitempty"`
-	// Deferral is that of the caller's previous response, if there was one.
-	Deferral string `json:"deferral,omitempty"`
-	// Unused lists the IDs of the caller's earlier leases under which it has sent this request, but
-	// has not started the job. An attempt that was recorded under one of them passes to this lease.
-	Unused []string `json:"unused,omitempty"`
+	// ID is a random text that stays the same in all requests of this call, at any agent. The caller must
+	// not send it again once it has started the job. An attempt that was recorded under the ID passes to
+	// the caller's next lease.
+	ID string `json:"id,omitempty"`
 	// Asked is when the run was requested, before it waited for the lock.
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
 	Now time.Time `json:"now"`
 }
 
+// BeginRequest asks to begin a run of a job under a lease, and is the body of
+// POST /v1/locks/{name}/begin.
+type BeginRequest struct {
+	JobRequest
+
+	// Deferral is that of the caller's previous response, if there was one.
+	Deferral string `json:"deferral,omitempty"`
+	// Unused lists the IDs of the caller's earlier leases under which it has sent this request, but
+	// has not started the job. An attempt that was recorded under one of them passes to this lease.
+	Unused []string `json:"unused,omitempty"`
+	// Patience is how much longer the caller waits. If it outlasts a delay, the record lists the caller.
+	Patience time.Duration `json:"-"`
+}
+
 // SetPeriod sets Period and the fields about time zones, for a caller in this process.
-func (r *BeginRequest) SetPeriod(text string) (p period.Period, err error) {
+func (r *JobRequest) SetPeriod(text string) (p period.Period, err error) {
 	p, r.Period, err = period.Qualify(text)
 	r.SchedulerZones = period.SchedulerZones(r.Period)
 	r.ZoneIsChosen = len(r.SchedulerZones) > 0 && period.NamesZone(text)
 	return p, err
 }
 
-// MaxSchedulerZones limits [BeginRequest.SchedulerZones].
+// MaxSchedulerZones limits [JobRequest.SchedulerZones].
 const MaxSchedulerZones = 2
 
 // MaxUnused limits [BeginRequest.Unused].
 const MaxUnused = 8
-
-// AddUnused adds a lease to Unused, and drops the oldest one if there is no room.
-func (r *BeginRequest) AddUnused(leaseID string) {
-	r.Unused = append(r.Unused[max(0, len(r.Unused)+1-MaxUnused):], leaseID)
-}
 
 // Parse validates the request, and returns its period.
 func (r *BeginRequest) Parse() (period.Period, error) {

@@ -1,0 +1,219 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
+	"github.com/treequorum/dmutex/dmutex/internal/job"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/x/async"
+)
+
+// This file has the one loop that takes a job from its request to its start. A node runs it for its own
+// program, and for every caller of its HTTP API.
+
+const (
+	// beginTime is how long the holder of a job's lock may need to record its run, or to skip it.
+	beginTime = 3 * time.Second
+	// beginPollTime is the pause of a try that waits for that record.
+	beginPollTime = 100 * time.Millisecond
+	// recordPollTime is the time between two reads of a job's record during a delay.
+	recordPollTime = 5 * time.Second
+)
+
+// jobCall is the call of a job in progress.
+type jobCall struct {
+	*proxy.Job
+
+	node     *Node
+	mutex    Mutex
+	try      bool
+	decision *job.Decision
+	progress *async.Notifier[status.Waiting]
+
+	deferral string         // the ticket of the latest deferral, or empty
+	delay    status.Waiting // describes that deferral
+}
+
+// acquireWhenDue returns a lease under which an attempt of the job is recorded.
+func (n *Node) acquireWhenDue(ctx context.Context, m *Mutex, try bool) (*Lease, error) {
+	c := &jobCall{Job: m.opts.Job, node: n, mutex: *m, try: try}
+	var err error
+	c.decision, err = job.NewDecision(m.name, wire.BeginRequest{JobRequest: c.Request})
+	if err := cmp.Or(err, m.opts.kind().checkValue(m.name, value.SpaceJob)); err != nil {
+		return nil, err
+	}
+	c.mutex.opts.Token = true                                             // The record arrives with the token.
+	c.progress = async.NewNotifier(m.opts.OnWaiting, new(sync.WaitGroup)) // The callback may block.
+	defer c.progress.Stop()
+	if c.progress != nil {
+		c.mutex.opts.OnWaiting = c.progress.Notify
+	}
+	return c.run(ctx)
+}
+
+func (c *jobCall) run(ctx context.Context) (*Lease, error) {
+	for retries := 0; ; {
+		lease, err := c.lock()
+		if err != nil {
+			return nil, err
+		}
+		response, err := c.begin(ctx, lease)
+		switch {
+		case response.Run:
+			return lease, nil
+		case response.Deferral != "":
+			err = c.awaitRetry(&response)
+		case err == nil:
+			err = skippedError(&response, status.Waiting{Lock: c.mutex.name, Warning: response.Warning})
+		case isSlowness(err) && c.pause(retries):
+			retries++
+			err = nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+func skippedError(response *wire.BeginResponse, w status.Waiting) error {
+	return &Error{Code: status.CodeSkipped, Message: response.Reason(), Waiting: w}
+}
+
+// lock acquires the lock before the wait ends.
+func (c *jobCall) lock() (*Lease, error) {
+	for began := time.Now(); ; {
+		waited := time.Since(began)
+		lease, err := c.node.request(c.Wait, &c.mutex, c.try)
+		refusal, _ := errors.AsType[*Error](err)
+		switch {
+		case refusal == nil:
+			return lease, err
+		case c.deferral != "" && isUnanswered(refusal) && errors.Is(err, context.DeadlineExceeded):
+			return nil, c.deferredError() // The delay has left too little time for the members to answer.
+		case !c.try || refusal.Code != status.CodeBusy:
+			return nil, err
+		}
+		if err := c.resolveBusy(refusal, waited); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// isUnanswered reports whether a call has failed without a known obstacle.
+func isUnanswered(e *Error) bool {
+	isLate := e.Code == status.CodeNoQuorum && len(e.Missing) == 0
+	return isLate || e.Code == status.CodeCanceled
+}
+
+// resolveBusy decides how a try continues after it has found its lock busy. The callers of one tick
+// find each other's lease, which is no reason for an alarm. The job is skipped if this period's run
+// holds the lock. The result is nil, after a pause, if the call should try again.
+//
+// waited is the time from the first request to the refused one. After beginTime, a holder that preceded
+// this call has had time to record its run.
+func (c *jobCall) resolveBusy(busy *Error, waited time.Duration) error {
+	listed, err := c.read(c.Wait)
+	if err != nil {
+		return busy
+	}
+	skipped := skippedError(&wire.BeginResponse{Last: listed.Job.Latest()}, busy.Waiting)
+	state, isOwn := c.decision.StateInPeriod(&listed)
+	isNew := time.Duration(busy.Since) < beginTime   // The holder may not have recorded its run yet.
+	mayPass := isNew || state == status.JobSucceeded // That run may have ended since the refusal.
+	switch {
+	case isOwn: // Nobody runs the job under that lease, which ends within its TTL.
+		if waited < beginTime+c.node.ttl.get() && async.Sleep(c.Wait, beginPollTime) {
+			return nil
+		}
+	case state == status.JobRunning, state == status.JobUnconfirmed: // The refusal shows that the lock is held.
+		return skipped
+	case mayPass && waited < beginTime && async.Sleep(c.Wait, beginPollTime):
+		return nil
+	case isNew && state == status.JobSucceeded: // One caller after another skips the job.
+		return skipped
+	}
+	return busy
+}
+
+func (c *jobCall) read(ctx context.Context) (listed job.Listed, _ error) {
+	err := c.Read(ctx, func(ctx context.Context) (err error) {
+		listed, err = c.node.readJob(ctx, c.mutex.name)
+		return err
+	})
+	return listed, err
+}
+
+// begin decides whether the job runs. Unless it does, begin releases the lease.
+func (c *jobCall) begin(ctx context.Context, lease *Lease) (wire.BeginResponse, error) {
+	held, stop := withEndOf(ctx, c.node.closing)
+	defer stop()
+	response, err := c.Begin(held, newProxyLease(lease), wire.BeginRequest{JobRequest: c.Request, Deferral: c.deferral})
+	if response.Run {
+		return response, nil
+	}
+	if err != nil { // A write that has failed may still take effect.
+		lease.backend.discardAttempt()
+	}
+	_ = lease.unlock(ctx) // Nothing has run, so a lost lease is harmless.
+	return response, err
+}
+
+// isSlowness reports whether only slowness has kept a job from beginning under its lease.
+func isSlowness(err error) bool {
+	final := []status.Reason{status.ReasonForced, status.ReasonOverdue, status.ReasonClosed, status.ReasonReplaced}
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == status.CodeLost {
+		return !slices.Contains(final, e.Reason)
+	}
+	return errors.Is(err, ErrOverloaded)
+}
+
+// pause waits before the lock is requested again, and reports whether there is time for that request.
+func (c *jobCall) pause(retries int) bool {
+	left := cmp.Or(admission.TimeoutOf(c.Wait), wire.MaxJobWait)
+	hasTime := !c.try && left > admission.MinRetryDelay
+	return hasTime && c.mutex.locker.pause(c.Wait, admission.RetryDelay(retries, left)) == nil
+}
+
+// awaitRetry waits for the delay of a deferred caller. The delay ends early if the job has run again, or
+// has been forgotten.
+func (c *jobCall) awaitRetry(response *wire.BeginResponse) error {
+	c.deferral = response.Deferral
+	c.delay = status.Waiting{Lock: c.mutex.name, Deferred: true, Diagnosis: "the job was " + response.Reason()}
+	switch {
+	case response.Delay == 0:
+		return nil
+	case c.try:
+		return c.deferredError()
+	}
+	c.progress.Notify(c.delay)
+	delay, stop := withEndOf(c.Wait, c.node.closing)
+	defer stop()
+	delay, cancel := context.WithTimeout(delay, time.Duration(response.Delay))
+	defer cancel()
+	for async.Sleep(delay, recordPollTime) {
+		if listed, err := c.read(delay); err == nil && !listed.Job.Latest().Began.Equal(response.Last.Began) {
+			break
+		}
+	}
+	switch {
+	case c.node.isClosing():
+		return ErrClosed
+	case c.Wait.Err() != nil:
+		return c.deferredError()
+	}
+	return nil
+}
+
+// deferredError returns the error of a call whose wait ends before its next attempt is due.
+func (c *jobCall) deferredError() error {
+	return busyError(c.delay, c.delay.Diagnosis).WithCause(contextError(c.Wait))
+}

@@ -1,0 +1,109 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/job"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
+	"github.com/treequorum/dmutex/node/value"
+	"github.com/treequorum/dmutex/transport/x/advice"
+)
+
+// The record of a job is a value of the job's lock, in a space that Update cannot reach. The
+// functions below read and write the record at a node. Package job has the rules that decide
+// whether a job runs.
+
+// BeginJob implements proxy.Lease.
+func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (wire.BeginResponse, error) {
+	decision, err := job.NewDecision(l.state.name, request)
+	if err != nil {
+		return wire.BeginResponse{}, err
+	}
+	var response wire.BeginResponse
+	// A skipped run usually writes nothing. It may rely on a write that never finishes, which is
+	// harmless.
+	err = l.modify(ctx, value.SpaceJob, func(old Value) (next *Value, err error) {
+		members, failure := l.owner.clocks()
+		if failure != 0 { // O8
+			return nil, l.owner.valueError(l.state.name, &value.Result{Failure: failure})
+		}
+		cluster := job.Cluster{Clocks: members}
+		l.owner.step(func(loop *loop) { cluster.IsShortOfRoom = loop.core.IsStoreLow() })
+		response, next, err = decision.Decide(old, l.id, l.host, cluster)
+		if response.Run {
+			l.noteAttempt(old)
+		}
+		return next, err
+	})
+	if err != nil {
+		l.setJobResult("", "the job was not run: "+advice.TrimPrefixes(err.Error()))
+		return wire.BeginResponse{}, err
+	}
+	l.setJobResult("", "the job began, and reported no result")
+	if !response.Run {
+		l.setJobResult("", "the job was "+response.Reason())
+	}
+	if response.Deferral != "" { // This host's next caller must not pass those of other hosts.
+		l.owner.step(func(loop *loop) { loop.core.PreventHandoff(l.id.Call) })
+	}
+	if response.Warning != "" {
+		l.warn(problem.JobTime, response.Warning)
+	}
+	return response, nil
+}
+
+// noteAttempt keeps the record that the first attempt under the lease replaces.
+func (l *localLease) noteAttempt(before Value) {
+	l.state.mu.Lock()
+	defer l.state.mu.Unlock()
+	l.beforeAttempt = cmp.Or(l.beforeAttempt, &before)
+}
+
+// discardAttempt implements leaseBackend. If it fails, the attempt counts.
+func (l *localLease) discardAttempt() {
+	l.state.mu.Lock()
+	before := l.beforeAttempt
+	l.state.mu.Unlock()
+	if before == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), job.CleanupTime)
+	defer cancel()
+	_ = l.modify(ctx, value.SpaceJob, func(stored Value) (*Value, error) {
+		undone := job.Undo(stored, l.id, *before)
+		if undone != nil {
+			l.setJobResult("", "the job was not run: its caller has not started it")
+		}
+		return undone, nil
+	})
+}
+
+// recordResult implements leaseBackend.
+func (l *localLease) recordResult(ctx context.Context, failure error) error {
+	result := wire.ResultOf(failure, l.owner.wall())
+	return job.RecordResult(ctx, l.state.context(), func(ctx context.Context) (bool, error) {
+		err := l.FinishJob(ctx, result)
+		return errors.Is(err, ErrInvalid), err
+	})
+}
+
+// FinishJob records the result of the run under the lease.
+func (l *localLease) FinishJob(ctx context.Context, result wire.FinishRequest) error {
+	l.setJobResult(result.State, result.String())
+	return l.modify(ctx, value.SpaceJob, func(old Value) (*Value, error) {
+		var now time.Time
+		if members, failure := l.owner.clocks(); failure == 0 {
+			now = members.Earliest
+		}
+		return job.Finish(l.state.name, old, l.id, result, now)
+	})
+}
+
+// ForgetJob implements leaseBackend.
+func (l *localLease) ForgetJob(ctx context.Context) error {
+	return l.modify(ctx, value.SpaceJob, func(Value) (*Value, error) { return new(Value), nil })
+}

@@ -1,0 +1,122 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/async"
+)
+
+// This file serves an acquire call that names a job. The node runs the job's policy. The server adds what
+// only it knows: whether the caller is still there, what its clock shows, and how much it may use.
+
+// jobCaller is the state of such a request. The mutex of the lease guards it.
+type jobCaller struct {
+	latest   wire.AcquireRequest
+	from     caller
+	arrived  time.Duration // When that call arrived, as a reading of Config.Clock.
+	returned chan struct{} // It receives a value when a call arrives while isAwaited is set.
+
+	isBeginning bool // The node holds the lock, and has not decided yet.
+	isAwaited   bool // The decision waits for the caller's next call.
+	warning     string
+}
+
+// newJob returns the node's form of the job, whose waits end with wait. The caller must hold l.mu.
+func (l *lease) newJob(wait context.Context, request wire.JobRequest) *proxy.Job {
+	l.job = &jobCaller{returned: make(chan struct{}, 1)}
+	request.ID = cmp.Or(request.ID, l.ticket)
+	request.RetryDelayMS = cmp.Or(request.RetryDelayMS, new(wire.DefaultRetryDelay.Milliseconds()))
+	return &proxy.Job{Request: request, Wait: wait, Begin: l.beginJob, Read: l.readJob}
+}
+
+// noteCall records an acquire call. The caller must hold l.mu.
+func (l *lease) noteCall(from caller, request *wire.AcquireRequest) error {
+	if l.ended == nil && l.terms.Job != (request.Job != nil) {
+		return badRequest("job must be in all calls with this secret, or in none: choose a new secret")
+	}
+	if j := l.job; j != nil && request.Job != nil {
+		j.latest, j.from, j.arrived = *request, from, l.server.cfg.Clock()
+		if j.isAwaited {
+			j.isAwaited, l.hasNews = false, false
+			async.Signal(j.returned)
+		}
+	}
+	return nil
+}
+
+// beginJob implements [proxy.Job.Begin].
+func (l *lease) beginJob(ctx context.Context, held proxy.Lease, r wire.BeginRequest) (wire.BeginResponse, error) {
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.job.isBeginning, l.job.isAwaited = false, false
+	}()
+	if err := l.awaitCaller(ctx, held); err != nil {
+		return wire.BeginResponse{}, err
+	}
+	ctx, cancel := withStorageTimeout(ctx, l.server.storageTimeout())
+	defer cancel()
+	var from caller
+	readCall := func() error {
+		age := l.server.cfg.Clock() - l.job.arrived
+		r.Now = l.job.latest.Job.Now.Add(age) // O7
+		r.Patience = milliseconds(l.job.latest.WaitMS) - age
+		from = l.job.from
+		return from.validity.check()
+	}
+	var response wire.BeginResponse
+	_, err := l.store(ctx, readCall, func(ctx context.Context, _ proxy.Lease) (_ any, err error) {
+		response, err = l.server.beginAndLog(context.WithValue(ctx, callerKey{}, from), l.name, held, r)
+		return response, err
+	})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.job.warning = response.Warning
+	return response, err
+}
+
+// awaitCaller blocks until a recent call is open, so that no attempt is spent on a caller that has left or
+// is frozen. A caller that does not poll cannot be asked to call again, so its open call must suffice.
+func (l *lease) awaitCaller(ctx context.Context, held proxy.Lease) error {
+	l.mu.Lock()
+	j := l.job
+	j.isBeginning = true
+	isRecent := j.latest.PollMS == 0 || l.server.cfg.Clock()-j.arrived <= l.pace()/8
+	if l.calls > 0 && isRecent {
+		l.mu.Unlock()
+		return nil
+	}
+	select {
+	case <-j.returned: // That call has answered an earlier wait.
+	default:
+	}
+	j.isAwaited, l.hasNews = true, true
+	l.shorten(l.pace()) // No response has promised the lock.
+	l.scheduleCheck()
+	l.notify()
+	l.mu.Unlock()
+	select {
+	case <-j.returned:
+		return nil
+	case <-held.Context().Done():
+		return context.Cause(held.Context())
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// readJob implements [proxy.Job.Read], with the limits of GET /v1/jobs.
+func (l *lease) readJob(ctx context.Context, read func(context.Context) error) error {
+	ctx, cancel := withStorageTimeout(ctx, inspectTimeout+scanTimeout)
+	defer cancel()
+	free, err := l.server.pools.inspections.await(ctx, l.prefix)
+	if err != nil {
+		return err
+	}
+	defer free()
+	return read(ctx)
+}

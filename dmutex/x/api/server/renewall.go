@@ -1,0 +1,172 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/async"
+)
+
+// This file implements POST /v1/renew. A process with many leases needs one connection and one poll
+// for all of them.
+
+const (
+	// maxRenewAllBytes has room for [wire.MaxRenewed] names in any encoding.
+	maxRenewAllBytes = 1 << 20
+	// maxRenewAllReads limits the calls with a prefix whose bodies are in memory.
+	maxRenewAllReads = 32
+)
+
+// follower is a call that waits for news of several leases. A lease has at most one, so the memory of
+// all followers is bounded by the number of leases.
+type follower struct {
+	news    chan struct{}
+	hasConn bool         // One of the leases has reserved a connection. Only the call itself uses this field.
+	held    atomic.Int64 // The number of leases that their caller has not released.
+}
+
+// renewal is one lease of a call. Either lease or err is nil.
+type renewal struct {
+	lease *lease
+	err   error
+}
+
+func validateRenewAll(r *wire.RenewAllRequest) error {
+	if len(r.Leases) == 0 || len(r.Leases) > wire.MaxRenewed {
+		return badRequest(`leases has %d entries: send 1 to %d, each as {"lock": "...", "secret": "..."}`,
+			len(r.Leases), wire.MaxRenewed)
+	}
+	return validateWait("wait_ms", r.WaitMS)
+}
+
+// serveRenewAll serves POST /v1/renew.
+func (s *Server) serveRenewAll(w http.ResponseWriter, r *http.Request, _ string) {
+	arrived := s.cfg.Clock()
+	f := &follower{news: make(chan struct{}, 1)}
+	renewals, wait, err := s.renewAll(w, r, f)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	s.awaitNews(r.Context(), f, wait)
+	response := wire.RenewAllResponse{Leases: make([]wire.Renewal, len(renewals))}
+	for i, renewed := range renewals {
+		response.Leases[i] = renewed.conclude(f, arrived)
+	}
+	if err := callerOf(r.Context()).validity.check(); err != nil {
+		writeError(w, err)
+		return
+	}
+	keepIfPolling(w, s.cfg.Clock()-arrived)
+	writeJSON(w, http.StatusOK, response)
+}
+
+// renewAll reads the request, renews its leases, and returns how long the call may wait. The body is
+// garbage afterwards.
+func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) ([]renewal, time.Duration, error) {
+	from := callerOf(r.Context())
+	ctx, cancel := context.WithTimeout(r.Context(), bodyTimeout)
+	defer cancel()
+	free, err := s.pools.renewals.await(ctx, from.share())
+	if err != nil {
+		return nil, 0, err
+	}
+	defer free()
+	var request wire.RenewAllRequest
+	if err := readBody(w, r, maxRenewAllBytes, &request, validateRenewAll); err != nil {
+		return nil, 0, err
+	}
+	for _, key := range request.Leases {
+		if err := from.require(access.RoleLock, key.Lock); err != nil {
+			return nil, 0, err
+		}
+	}
+	renewals := make([]renewal, len(request.Leases))
+	f.held.Store(int64(len(renewals)))
+	for i, key := range request.Leases {
+		renewals[i] = s.renewFor(f, from, key)
+		if renewals[i].err != nil {
+			async.Signal(f.news)
+		}
+	}
+	return renewals, pollTime(r.Context(), request.WaitMS), nil
+}
+
+// renewFor renews a lease, and makes f its follower.
+func (s *Server) renewFor(f *follower, from caller, key wire.LeaseKey) renewal {
+	l, err := s.leases.find(ticketOf(key.Lock, key.Secret))
+	if err != nil {
+		return renewal{err: err}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer l.scheduleCheck()
+	if err := l.renew(from, key.Secret); err != nil {
+		return renewal{err: err}
+	}
+	if l.follower != nil {
+		async.Signal(l.follower.news)
+	}
+	l.follower = f
+	f.hasConn = f.hasConn || l.terms.Polls
+	l.tellFollower()
+	return renewal{lease: l}
+}
+
+// tellFollower ends the wait of the lease's follower if there is news. The caller's own release is
+// none, unless it was the last. The caller must hold l.mu.
+func (l *lease) tellFollower() {
+	f := l.follower
+	switch {
+	case f == nil:
+	case l.ended != nil:
+		l.follower = nil
+		if l.ended.Reason != status.ReasonReleased || f.held.Add(-1) == 0 {
+			async.Signal(f.news)
+		}
+	case l.stepDown() != l.reportedStepDown:
+		async.Signal(f.news)
+	}
+}
+
+// awaitNews blocks like [lease.await]. If too many calls are blocking already, it returns at once.
+func (s *Server) awaitNews(ctx context.Context, f *follower, wait time.Duration) {
+	from := callerOf(ctx)
+	if wait == 0 {
+		return
+	}
+	if !f.hasConn {
+		if s.leases.takeConn(from.scope.Prefix) != nil {
+			return
+		}
+		defer s.leases.freeConn(from.scope.Prefix)
+	}
+	select {
+	case <-f.news:
+	case <-time.After(wait):
+	case <-ctx.Done():
+	case <-from.validity.revoked():
+	}
+}
+
+// conclude returns the result for a call that has arrived at a reading of Config.Clock.
+func (r renewal) conclude(f *follower, arrived time.Duration) wire.Renewal {
+	l := r.lease
+	if l == nil {
+		return wire.Renewal{Error: bodyOf(r.err)}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.follower == f {
+		l.follower = nil
+	}
+	if err := l.endOfWatch(); err != nil {
+		return wire.Renewal{Error: bodyOf(err)}
+	}
+	return wire.Renewal{Lease: l.report(arrived)}
+}
