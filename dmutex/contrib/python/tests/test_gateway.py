@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from conftest import is_free
+from conftest import is_free, until
 
 import dmutex
 
@@ -26,6 +26,8 @@ class Handler(BaseHTTPRequestHandler):
         gateway = self.server
         body = self.rfile.read(int(self.headers["Content-Length"]))
         gateway.requests.append((self.headers["Host"], self.path))
+        gateway.connections.add(self.client_address)
+        assert self.request_version == "HTTP/1.1"  # Envoy refuses HTTP/1.0.
         if (page := gateway.pages.get(self.path.rpartition("/")[2])) is not None:
             self.close_connection = True
             self.wfile.write(page) if page else self.rfile.read()
@@ -39,7 +41,8 @@ class Handler(BaseHTTPRequestHandler):
         upstream.close()
         self.wfile.write(f"HTTP/1.1 {response.status} -\r\nConnection: keep-alive\r\n"
                          f"Agent-Name: {response.getheader('Agent-Name', '')}\r\n"
-                         f"Content-Length: {len(content)}\r\n\r\n".encode() + content)
+                         "Transfer-Encoding: chunked\r\n\r\n".encode()
+                         + b"".join(b"%x\r\n%s\r\n" % (len(part), part) for part in (content[:1], content[1:], b"")))
 
     do_GET = do_POST = do_PUT = serve
 
@@ -55,6 +58,7 @@ class Gateway(ThreadingHTTPServer):
         self.rewrite = lambda path: path
         self.pages = {}  # The raw response to each call that is not forwarded. An empty one never arrives.
         self.requests = []
+        self.connections = set()
 
     def count(self, call):
         return sum(path.endswith("/" + call) for _, path in self.requests)
@@ -145,7 +149,7 @@ def test_a_load_balancer_is_a_final_error(gateway, api, other, name, balances_re
     with pytest.raises(dmutex.LockError, match=gateway.address + " is a load balancer") as raised:
         gateway.client.once(name, "ever", pytest.fail, timeout=5)
     assert raised.value.code == "bad_request"
-    assert gateway.count("acquire") == 1
+    assert gateway.count("acquire") == 0
 
 
 def test_a_load_balancer_ends_a_lease(gateway, api, other, name):
@@ -200,20 +204,6 @@ def test_a_load_balancer_is_named_by_probes_in_lockstep(gateway, api, other, nam
     assert all("is a load balancer" in str(error) for error in errors), errors
 
 
-def test_a_job_backs_off_while_it_cannot_begin(gateway, name, monkeypatch):
-    pauses = []
-
-    def pause(seconds):
-        pauses.append(seconds)
-        if len(pauses) == 5:
-            gateway.pages.clear()
-
-    monkeypatch.setattr(dmutex._client, "sleep", pause)
-    gateway.pages["begin"] = b'HTTP/1.0 409 -\r\n\r\n{"code": "not_held", "reason": "expired"}'
-    assert gateway.client.once(name, "ever", lambda lease: None)
-    assert pauses == [0.5, 1, 2, 4, 4]
-
-
 def test_calls_without_a_lease_pass_a_load_balancer(gateway, api, other, name):
     gateway.agents = itertools.cycle([api, other])
     assert [gateway.client.peek(name) for _ in range(4)] == [b""] * 4
@@ -238,7 +228,7 @@ def test_a_caller_that_cannot_wait_uses_an_unrenewed_lease(gateway, name, page):
 
 
 def test_an_unrenewed_lease_ends_at_its_deadline(gateway, name):
-    gateway.pages["renew"] = OVERLOADED
+    gateway.pages["renew"] = gateway.pages["watch"] = OVERLOADED
     with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, timeout=0, ttl=2) as lease:
         with dmutex.lock(name, timeout=10):
             was_lost = lease.lost.is_set()
@@ -269,3 +259,60 @@ def test_a_step_down_ends_the_retries_of_a_result(gateway, name, program, monkey
         assert isinstance(call.exception(), dmutex.LockError)
         assert 2 <= time.monotonic() - began < 6
     assert is_free(name, timeout=1)
+
+
+def test_a_free_lock_opens_no_connection_and_starts_no_thread(gateway, name, monkeypatch):
+    monkeypatch.setattr(dmutex._session, "JOIN_TIME", 60)  # A busy machine must not cause a renewal.
+    with gateway.client.lock(name):
+        pass
+    monkeypatch.setattr(dmutex._loop, "_start_thread", pytest.fail)
+    for _ in range(20):
+        with gateway.client.lock(name):
+            pass
+    assert len(gateway.connections) == 1
+    assert gateway.count("acquire") == gateway.count("release") == 21 == len(gateway.requests) / 2
+
+
+def test_one_call_renews_all_leases_and_reports_a_loss_at_once(gateway, name, force):
+    with pytest.raises(dmutex.LockNotOwnedError), contextlib.ExitStack() as stack:
+        leases = [stack.enter_context(gateway.client.lock(f"{name}/{i}")) for i in range(50)]
+        time.sleep(0.5)
+        gateway.requests.clear()
+        time.sleep(3)
+        assert 2 <= len(gateway.requests) == gateway.count("renew") <= 16
+        force(f"{name}/7")
+        assert leases[7].lost.wait(0.5)
+        assert [lease.lost.is_set() for lease in leases].count(True) == 1
+
+
+def test_a_forgotten_lease_lasts_until_its_deadline(gateway, name):
+    gateway.pages["watch"] = b'HTTP/1.0 409 -\r\n\r\n{"code": "not_held", "reason": "unknown"}'
+    with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, ttl=2) as lease:
+        began = time.monotonic()
+        until(lease.lost.is_set)
+        lasted = time.monotonic() - began
+    assert lasted > 1.4 and gateway.count("watch") == 1
+
+
+def test_a_backup_server_is_named(gateway, other, name):
+    with pytest.raises(dmutex.LockNotOwnedError, match="load balancer"), gateway.client.lock(name, ttl=1) as lease:
+        gateway.agents = itertools.repeat(other)
+        until(lease.lost.is_set)
+
+
+def test_a_success_that_is_not_recorded_has_its_own_code(gateway, name, monkeypatch):
+    monkeypatch.setattr(dmutex._client, "RESULT_PATIENCE", 0.2)
+    gateway.pages["finish"] = DISK_FULL
+    with pytest.raises(dmutex.LockError, match="may run again") as raised:
+        gateway.client.once(name, "ever", id)
+    assert raised.value.code == "not_recorded"
+
+
+def test_an_old_agent_is_named_with_the_upgrade_step(gateway, name):
+    gateway.pages["acquire"] = b'HTTP/1.0 400 -\r\n\r\n{"code": "bad_request", "message": "the field \\"job\\" is unknown"}'
+    with pytest.raises(dmutex.LockError, match="too old to run a job: upgrade the agents"):
+        gateway.client.once(name, "ever", pytest.fail)
+    gateway.pages = dict.fromkeys(["acquire", "watch", "release"], b'HTTP/1.0 200 -\r\n\r\n'
+                                  b'{"secret": "s", "id": "i", "valid_ms": 15000, "ttl_ms": 15000}')
+    with gateway.client.lock(name), pytest.raises(dmutex.LockError, match="too old to renew several"):
+        gateway.client.lock(name + "/2").acquire()

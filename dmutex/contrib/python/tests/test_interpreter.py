@@ -98,9 +98,10 @@ def test_the_deadline_counts_from_the_request(name, monkeypatch):
     skipped = [0]
     failed = []
 
-    async def call(session, kind, body, limit, real=_session.Session._call):
-        if kind != "renew":
-            return await real(session, kind, body, limit)
+    async def send(session, connection, request, body, limit, real=_session.Session.send):
+        if not request.endswith("/watch"):
+            response = await real(session, connection, request, body, limit)
+            return dict(response, valid_ms=9000, ttl_ms=9000)
         if skipped[0]:
             failed.append(True)
             raise dmutex.UnavailableError("the agent has died")
@@ -108,7 +109,7 @@ def test_the_deadline_counts_from_the_request(name, monkeypatch):
         return {"valid_ms": 10_000}
 
     monkeypatch.setattr(_session, "now", lambda real=_session.now: real() + skipped[0])
-    monkeypatch.setattr(_session.Session, "_call", call)
+    monkeypatch.setattr(_session.Session, "send", send)
     with pytest.raises(dmutex.LockNotOwnedError), dmutex.lock(name) as lease:
         until(lambda: failed)
         skipped[0] = 10
@@ -257,7 +258,7 @@ def test_the_garbage_collector_closes_a_generator(python):
         cycle = [generator()]
         cycle.append(cycle)
         next(cycle[0])
-        [session] = dmutex._loop.Loop.current().tasks
+        [session] = dmutex._session._sessions(dmutex._loop.Loop.current())
         del cycle
         session.agents.call = lambda *a, call=session.agents.call: (gc.collect(), call(*a))[1]
         sys.exit(not session.finished.wait(10))
@@ -364,3 +365,10 @@ def test_the_releases_at_a_frozen_agent_share_one_limit(python, start_agent, kin
     """ + RELEASES[kind])
     assert process.stdout.readline() == "frozen\n"
     assert process.wait(5) == 0
+
+
+def test_a_build_without_the_constant_of_the_clock(python):
+    assert python("""
+        with dmutex.lock(name) as lease:
+            lease.check()
+    """, first="import time; vars(time).pop('CLOCK_BOOTTIME', None)").wait(30) == 0

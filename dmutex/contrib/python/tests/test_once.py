@@ -92,8 +92,7 @@ def test_once_waits_for_an_agent_that_starts_late(name, start_agent):
         assert sorted(job.result(60) for job in jobs) == [False, True]
 
 
-def test_forgetting_a_job_ends_its_delay(name, program, monkeypatch):
-    monkeypatch.setattr(dmutex._client, "RECORD_POLL", 0.1)
+def test_forgetting_a_job_ends_its_delay(name, program):
     fail(name)
     with ThreadPoolExecutor(1) as pool:
         waiter = pool.submit(dmutex.once, name, "ever", id, retry_delay=600, timeout=20)
@@ -146,7 +145,7 @@ def test_another_host_gets_the_next_attempt(name, python, program, delay):
 
 def test_the_delay_counts_toward_the_timeout_and_leaves_the_lock_free(name):
     fail(name)
-    with pytest.raises(dmutex.LockTimeoutError, match=r"due in [23]\d s.*\(timeout=0 s\)"):
+    with pytest.raises(dmutex.LockTimeoutError, match=r"deferred for [23]\ds.*\(timeout=0 s\)"):
         dmutex.once(name, "ever", pytest.fail, timeout=0)
     began = time.monotonic()
     with ThreadPoolExecutor(1) as pool:
@@ -175,17 +174,6 @@ def test_a_call_that_does_not_wait_skips_a_running_job(name, period):
     expect_busy()
 
 
-def test_a_slow_read_of_the_record_does_not_hide_a_lasting_holder(name, monkeypatch):
-    def slow_read(*_):
-        time.sleep(dmutex._client.BEGIN_TIME)
-        return "succeeded"
-
-    monkeypatch.setattr(dmutex._client, "BEGIN_TIME", 0.5)
-    monkeypatch.setattr(dmutex.Client, "_state_in_period", slow_read)
-    with dmutex.lock(name), pytest.raises(dmutex.LockTimeoutError):
-        dmutex.once(name, "@yearly", pytest.fail, timeout=0)
-
-
 def test_a_run_with_the_period_ever_is_busy(name):
     def job(_):
         with pytest.raises(dmutex.LockTimeoutError):
@@ -203,7 +191,7 @@ def test_the_callers_of_one_tick_raise_nothing(name):
 def test_the_run_of_an_earlier_period_is_busy(name, monkeypatch):
     def job(_):
         with monkeypatch.context() as patch, pytest.raises(dmutex.LockTimeoutError):
-            patch.setattr(dmutex._client, "_wall_clock", lambda: "2999-01-01T00:00:00+00:00")
+            patch.setattr(dmutex._client, "wall_clock", lambda: "2999-01-01T00:00:00+00:00")
             dmutex.once(name, "daily", pytest.fail, timeout=0)
 
     assert dmutex.once(name, "daily", job)
@@ -224,17 +212,33 @@ def test_the_record_has_no_argument_of_a_failed_command(name):
 
 
 def test_once_asks_again_after_a_loss_before_its_start(name, monkeypatch):
-    store = dmutex.Lease._store
+    check = dmutex.Lease.check
     begun = []
 
-    def lose_after_the_first_begin(lease, method, call, *args):
-        response = store(lease, method, call, *args)
-        if call == "begin" and not begun:
+    def lose_the_first_lease(lease):
+        if not begun:
             begun.append(lease.id)
             raise dmutex.LockNotOwnedError("the lease has expired", reason="expired")
-        return response
+        check(lease)
 
-    monkeypatch.setattr(dmutex.Lease, "_store", lose_after_the_first_begin)
+    monkeypatch.setattr(dmutex.Lease, "check", lose_the_first_lease)
     runs = []
     assert dmutex.once(name, "ever", runs.append, attempts=1)
     assert len(runs) == 1 and runs[0].id != begun[0]
+
+
+def test_two_spellings_of_a_period_are_one_job(name):
+    def job(_):
+        assert dmutex.once(name, "0 0 1 1 * UTC", pytest.fail, timeout=0) is False
+
+    assert dmutex.once(name, "@yearly UTC", job)
+
+
+def test_an_interrupt_before_the_start_costs_no_attempt(name, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(dmutex.Lease, "check", interrupt)
+        dmutex.once(name, "ever", pytest.fail, attempts=1)
+    assert dmutex.once(name, "ever", id, attempts=1)

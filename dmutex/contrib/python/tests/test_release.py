@@ -156,3 +156,14 @@ def test_a_dropped_stack_keeps_its_lock(name):
     assert is_held(lease)
     lock.release()
     assert is_free(name, timeout=10)
+
+
+def test_two_stacks_in_one_thread_keep_their_own_slots(name):
+    lock = dmutex.lock(name, limit=3)
+    stacks = [contextlib.ExitStack() for _ in range(3)]
+    leases = [stack.enter_context(lock) for stack in stacks]
+    stacks[0].close()
+    stacks[1].pop_all()  # A stack that is dropped keeps its lock.
+    assert [is_held(lease) for lease in leases] == [False, True, True]
+    stacks[2].close()
+    lock.release()

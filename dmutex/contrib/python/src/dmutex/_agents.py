@@ -132,6 +132,7 @@ class Agents:
                 {a for h in self._hosts for a in _resolve(h, socket.AI_NUMERICHOST)})
         self.responded_at = -math.inf  # When any agent last responded.
         self._failed_at: dict[Agent, float] = {}
+        self._checked: set[Agent] = set()  # The addresses at which check_once has found one agent.
         self._names: dict[Agent, bytes] = {}  # The node that has last responded at each address.
         # For each address, the node that has last responded to a probe, and how often that has changed.
         self._probed: dict[Agent, tuple[bytes, int]] = {}
@@ -229,13 +230,37 @@ class Agents:
                 poll = LONG_POLL if waits and not needs_watching(agent, several) else SHORT_POLL
                 request = f"GET {target}&wait_ms={poll * 1000:.0f}" if waits else f"GET {target}"
                 limit = task.after(poll + POLL_SLACK, task.is_ending)
-                with contextlib.closing(Connection(task.loop, agent)) as connection:
+                connection = Connection(task.loop, agent)
+                try:
                     return await self.call(connection, request, None, limit)
+                finally:
+                    connection.park()
 
             deadline = math.inf if waits else now() + 1
             return await self.try_each(task, use, lambda: deadline)
 
         return run(main)
+
+    def name_at(self, agent: Agent) -> bytes:
+        """Return the node that has last responded at an address."""
+        return self._names.get(agent, b"")
+
+    async def check_once(self, agent: Agent, path: str, limit: Limit) -> None:
+        """Raise LoadBalancerError if new connections reach several agents, unless that was checked."""
+        if agent.is_socket or agent in self._checked:
+            return
+        for _ in range(2):
+            probe = await self._probe(agent, f"{path}/renew", limit)
+            await self.reject_balancer(probe, path, limit)
+        if probe.responder and len(self._checked) < MAX_AGENTS:
+            self._checked.add(agent)
+
+    async def _probe(self, agent: Agent, target: str, limit: Limit) -> Connection:
+        """Make a call on a new connection. The agent refuses it without a secret, but names itself."""
+        with contextlib.closing(Connection(limit.task.loop, agent, reuses=False)) as probe:
+            with contextlib.suppress(LockError):
+                await self.call(probe, f"POST {target}", {}, limit)
+        return probe
 
     async def reject_balancer(self, answered: Connection, path: str, limit: Limit) -> None:
         """Raise LoadBalancerError if the latest call for a lock reveals several agents.
@@ -256,12 +281,8 @@ class Agents:
             return
         baseline = 0  # The changes at this address that precede our probes.
         for i in range(BALANCER_PROBES):
-            # A load balancer may choose the agent by the path, or once for each connection. The
-            # agent refuses a call without a secret, but names itself.
-            call = ("renew", "watch", "release")[i % 3]
-            with contextlib.closing(Connection(limit.task.loop, agent)) as probe:
-                with contextlib.suppress(LockError):
-                    await self.call(probe, f"POST {path}/{call}", {}, limit)
+            # A load balancer may choose the agent by the path, or once for each connection.
+            probe = await self._probe(agent, f"{path}/{('renew', 'watch', 'release')[i % 3]}", limit)
             if not probe.responder:
                 return
             previous, total = self._probed.get(agent, (b"", 0))
@@ -300,23 +321,24 @@ class Agents:
         content = "" if body is None else json.dumps(body)
         if self._token:
             headers += f"Authorization: Bearer {self._token}\r\n"
-        # With HTTP/1.0, the response is not chunked.
         method, _, target = request.partition(" ")
-        text = (f"{method} {agent.prefix}{target} HTTP/1.0\r\nHost: {agent.authority}\r\n"
-                f"Connection: keep-alive\r\n{headers}"
+        text = (f"{method} {agent.prefix}{target} HTTP/1.1\r\nHost: {agent.authority}\r\n{headers}"
                 f"Content-Length: {len(content)}\r\n\r\n{content}")
         try:
             raw = await connection.exchange(self._tls, text.encode(), limit)
             status, response = _parse(agent, raw)
-            self.responded_at = now()
-            if status not in (200, 202):
-                raise _error_of(response)
-            return response
-        except Exception as error:
+        except BaseException as error:
             connection.close()
             if isinstance(error, OSError):
                 raise _unavailable(agent, error) from None
             raise
+        self.responded_at = now()
+        if status in (200, 202):
+            return response
+        failure = error_of(response)
+        if isinstance(failure, UnavailableError):  # The agent may be about to stop.
+            connection.close()
+        raise too_old(agent, "run a job") if 'field "job" is unknown' in str(failure) else failure
 
 
 def _resolve(at: _Address, flags: int = 0) -> list[Agent]:
@@ -368,13 +390,18 @@ def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:
                            f"({raw[:40]!r}): check the address in DMUTEX_API", "unreachable")
 
 
-def _error_of(response: dict[str, Any]) -> LockError:
+def error_of(response: dict[str, Any]) -> LockError:
     code = response["code"]
     message = response.get("message", code)
     if code == "not_held":
         return LockNotOwnedError(message, code, response.get("reason", ""))
     if code == "busy":
-        busy = LockTimeoutError(message, code)
-        busy._held_for = response.get("since_ms", 0) / 1000
-        return busy
-    return (UnavailableError if code in TEMPORARY_CODES else LockError)(message, code)
+        return LockTimeoutError(message, code)
+    error = (UnavailableError if code in TEMPORARY_CODES else LockError)(message, code)
+    error._warning = response.get("warning", "")
+    return error
+
+
+def too_old(agent: Agent, task: str) -> LockError:
+    return LockError(f"the agent at {agent} is too old to {task}: upgrade the agents before their "
+                     "callers, and roll the callers back first", "bad_request")

@@ -8,31 +8,25 @@ import functools
 import inspect
 import math
 import os
+import secrets
 import socket
 import subprocess
 import zoneinfo
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, NamedTuple
-from urllib.parse import quote
 
 from ._agents import Agents, check_name, lock_path
-from ._errors import LockError, LockNotOwnedError, LockTimeoutError
+from ._errors import LockError, LockNotOwnedError
 from ._lease import Lease
 from ._lock import Lock, is_interrupt, seconds, timeout_note
 from ._loop import STEP, log
 from ._session import CLEANUP_TIME, RESULT_PATIENCE
-from ._waiting import now, sleep
+from ._waiting import now, sleep, wall_clock
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
 MAX_RETRY_DELAY = 3600.0  # An agent delays no attempt for longer.
-BEGIN_AGAIN_PAUSE = 0.5
-MAX_BEGIN_AGAIN_PAUSE = 4.0
-BEGIN_TIME = 3.0  # How long the holder of a job's lock may need to record its run, or to skip it.
-BEGIN_POLL = 0.1  # The pause of a call with a timeout of 0 that waits for that record.
-MAX_UNUSED = 8  # The limit of the field "unused" of a begin call.
-RECORD_POLL = 5.0  # The time between two reads of a job's record during a delay.
 
 # Clients with the same settings share what they have learned about their agents.
 _agents_for = functools.lru_cache(maxsize=64)(Agents)
@@ -106,8 +100,8 @@ class Client:
 
         Return whether the job was called. The period is as in "dmutex lock --once", such as "daily"
         or "0 3 * * 1-5". Any exception of the job is recorded as a failure, and propagates. When
-        the attempts of a period (3 by default) are used up, the call raises LockError. If it raises
-        after the job has returned, the success may not be recorded, so the job may run again.
+        the attempts of a period (3 by default) are used up, the call raises LockError. Its code is
+        "not_recorded" if the job has returned, but may run again because that was not recorded.
 
         A call starts the job at most once. If it loses the lock before that, it waits for the lock
         again. After another call's failure, it first waits for retry_delay seconds without the
@@ -124,89 +118,20 @@ class Client:
         if not retry_delay >= 0:
             raise ValueError(f"retry_delay is {retry_delay}: use 0 or more seconds")
         request: dict[str, Any] = {
-            "period": _with_zone(period), "attempts": attempts or 0, "asked": _wall_clock(),
+            "period": _with_zone(period), "attempts": attempts or 0, "asked": wall_clock(),
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
+            "id": secrets.token_hex(16),
         }
         if zones := _scheduler_zones(request["period"]):
             request.update(scheduler_zones=zones, zone_is_chosen=len(period.split()) not in (1, 5))
-        wait = min(seconds(timeout), MAX_JOB_WAIT)
-        give_up_at = now() + wait
-        note = timeout_note(seconds(timeout))
-        pause = BEGIN_AGAIN_PAUSE  # It doubles, so that waiting callers do not prolong an overload.
+        give_up_at = now() + min(seconds(timeout), MAX_JOB_WAIT)
         while True:
-            lock = self.lock(name, timeout=wait, ttl=ttl)
+            lock = self.lock(name, timeout=max(0, give_up_at - now()), ttl=ttl)
+            lock._options["job"] = request
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
-            lock._timeout_note = note
-            is_last_try = now() >= give_up_at + BEGIN_TIME  # It matters only with a timeout of 0.
-            outcome = _attempt(lock, request, job, give_up_at)
-            if isinstance(outcome, LockTimeoutError):
-                if timeout != 0:
-                    raise outcome
-                if self._skips_busy_job(name, request, outcome, is_last_try):
-                    return False
-                continue
-            if outcome is None:
-                sleep(max(BEGIN_AGAIN_PAUSE, min(pause, (give_up_at - now()) / 2)))
-                pause = min(2 * pause, MAX_BEGIN_AGAIN_PAUSE)
-                wait = max(0, give_up_at - now())
-                continue
-            if isinstance(outcome, bool):
-                return outcome
-            request["deferral"] = outcome.ticket
-            superseded = self._await_retry(name, outcome.failed_run, min(outcome.ends, give_up_at))
-            if outcome.delay and outcome.ends > give_up_at and not superseded:
-                left = math.ceil(outcome.ends - give_up_at)
-                raise LockTimeoutError(
-                    f"the job {name!r} has failed, and its next attempt is due in {left} s: "
-                    f"call again then, or wait longer{note}", "busy")
-            wait = max(0, give_up_at - now())
-
-    def _job(self, name: str) -> dict[str, Any]:
-        """Return the record of a job, which is empty if there is none."""
-        jobs = self._agents().get("/v1/jobs?name=" + quote(name, safe=""))["jobs"]
-        return dict(jobs[0]) if jobs else {}
-
-    def _skips_busy_job(
-        self, name: str, request: dict[str, Any], busy: LockTimeoutError, is_last_try: bool,
-    ) -> bool:
-        """Return True if this period's run holds the lock, or False to try again, or raise busy.
-
-        is_last_try is true if the refused request began at least BEGIN_TIME after the first one.
-        By then, a holder that preceded this call has had time to record its run.
-        """
-        state = self._state_in_period(name, request)
-        is_new = busy._held_for < BEGIN_TIME  # The holder may not have recorded its run yet.
-        if state == "running":
-            return True
-        if (is_new or state == "succeeded") and not is_last_try:
-            sleep(BEGIN_POLL)
-            return False
-        if is_new and state == "succeeded":  # One caller after another skips the job.
-            return True
-        raise busy
-
-    def _state_in_period(self, name: str, request: dict[str, Any]) -> str:
-        """Return the state of the job's latest run, or "" if it belongs to another period."""
-        with contextlib.suppress(LockError):
-            job = self._job(name)
-            if job.get("runs") and job.get("period") == request["period"]:
-                state = str(job["runs"][0]["state"]).replace("unconfirmed", "running")
-                if "next" not in job:  # A program relies on the result of the period "ever".
-                    return "" if state == "running" else state
-                if _parse_time(request["asked"]) < _parse_time(job["next"]):
-                    return state
-        return ""
-
-    def _await_retry(self, name: str, failed_run: str, until: float) -> bool:
-        """Sleep until a reading of now(). Return True sooner if the job has another latest run."""
-        while until - now() > RECORD_POLL:
-            sleep(RECORD_POLL)
-            with contextlib.suppress(LockError):
-                runs = self._job(name).get("runs")
-                if not runs or runs[0]["began"] != failed_run:
-                    return True
-        sleep(until - now())
-        return False
+            lock._timeout_note = timeout_note(seconds(timeout))
+            if (ran := _attempt(lock, job, give_up_at)) is not None:
+                return ran
 
     def watch(self, name: str) -> Iterator[list[Holder]]:
         """Yield the holders of a lock now, and after each change. The list is empty if it is free.
@@ -231,54 +156,34 @@ class Client:
         return base64.b64decode(response.get("data") or "")
 
 
-class _Deferral(NamedTuple):
-    """The agent's decision that a caller must wait before its attempt."""
-
-    ticket: str
-    delay: float
-    ends: float  # A reading of now().
-    failed_run: str  # When the run began that has caused the wait.
-
-
-def _attempt(
-    lock: Lock, request: dict[str, Any], job: Callable[[Lease], object], give_up_at: float
-) -> bool | _Deferral | LockTimeoutError | None:
-    """Run the job if it is due, and return whether it has run, or else the wait before that.
-
-    Return None if only slowness has kept the job from starting, so the caller should ask again.
-    Return the error if the lock is busy. The job's own errors are raised.
-    """
-    deferral = lease = None
-    started = False
+def _attempt(lock: Lock, job: Callable[[Lease], object], give_up_at: float) -> bool | None:
+    """Return whether the job has run, or None if a pause has cost its lease before the start."""
+    started = returned = recorded = False
     try:
         with lock as lease:
-            decision = lease._store("POST", "begin", dict(request, now=_wall_clock()))
-            if "deferral" in decision:
-                delay = decision.get("delay_ms", 0) / 1000
-                deferral = _Deferral(decision["deferral"], delay, now() + delay,
-                                     decision["last"]["began"])
-            if "warning" in decision:
-                log.warning("%s", decision["warning"])
-            if decision["run"]:
-                lease.check()  # After a pause, another run may have succeeded.
-                started = True
-                _run_job(lease, job)
+            if warning := lease._session.grant.get("warning"):
+                log.warning("%s", warning)
+            lease._session.is_unstarted = False  # A release before this line fails the check.
+            lease.check()
+            started = True
+            _run_job(lease, job)
+            returned = True
+            _record_success(lease)
+            recorded = True
     except LockError as error:
-        if isinstance(error, LockTimeoutError) and not lease:
-            return error
-        if lease and lease._session.balancer and not started:
-            raise lease._session.balancer from None
-        lost = isinstance(error, LockNotOwnedError)
-        if deferral and lost:  # A deferred caller has done nothing, so its loss is harmless.
-            return deferral
-        was_forced = getattr(error, "reason", "") == "forced"
-        was_slow = not was_forced if lost else lease and error.code in ("overloaded", "unreachable")
-        if started or not was_slow or give_up_at - now() <= BEGIN_AGAIN_PAUSE:
+        if returned and not recorded:
+            error.code = "not_recorded"
+            error.args = (f"the job {lock.name!r} has succeeded, but may run again, because its "
+                          f"success may not have been recorded: {error}",)
+        if not started and error.code == "skipped":
+            if error._warning:
+                log.warning("%s", error._warning)
+            return False
+        was_paused = isinstance(error, LockNotOwnedError) and error.reason != "forced"
+        if started or not was_paused or now() >= give_up_at:
             raise
-        if lease:  # The next lease takes over an attempt that was recorded under this one.
-            request["unused"] = [*request.get("unused", ()), lease.id][-MAX_UNUSED:]
         return None
-    return deferral or bool(decision["run"])
+    return True
 
 
 def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
@@ -288,11 +193,14 @@ def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
             raise TypeError("the job has returned an awaitable or a generator, so its work has not "
                             "run: pass a plain function")
     except BaseException as error:
-        failure = {"state": "failed", "detail": _describe(error), "now": _wall_clock()}
+        failure = {"state": "failed", "detail": _describe(error), "now": wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
             _record_result(lease, failure, CLEANUP_TIME if is_interrupt(error) else RESULT_PATIENCE)
         raise
-    success = {"state": "succeeded", "now": _wall_clock()}
+
+
+def _record_success(lease: Lease) -> None:
+    success = {"state": "succeeded", "now": wall_clock()}
     try:
         _record_result(lease, success, RESULT_PATIENCE)
     except BaseException as error:
@@ -332,14 +240,6 @@ def _record_result(lease: Lease, result: dict[str, str], patience: float) -> Non
             if time_left() <= 0:
                 raise
         pause = min(2 * pause, 1.0)
-
-
-def _wall_clock() -> str:
-    return datetime.now().astimezone().isoformat()
-
-
-def _parse_time(text: str) -> datetime:
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))  # Python 3.9 does not accept Z.
 
 
 def _with_zone(period: str) -> str:

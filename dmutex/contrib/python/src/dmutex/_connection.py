@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _socket
 import contextlib
+import copy
 import functools
 import os
 import re
@@ -14,14 +15,20 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 from ._local import check_path, default_socket
-from ._loop import READ, WRITE, Limit, Loop
+from ._loop import READ, WRITE, Limit, Loop, Task
+from ._waiting import now
 
 T = TypeVar("T")
 
 MAX_RESPONSE_BYTES = 1 << 20
 SEGMENT_SIZE = 1200  # Some tunnels silently drop larger TCP segments.
 CONNECT_STEP = 0.5  # How much of its time a call loses if the interpreter pauses while it connects.
+MAX_IDLE = 32  # How many idle connections a process keeps.
+IDLE_TIME = 2.0  # How long it keeps each of them, and so the background thread.
 
+CHUNKED = re.compile(rb"\r\ntransfer-encoding: *chunked", re.IGNORECASE)
+CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]{1,8})[^\r\n]*\r\n")
+LAST_RESPONSE = re.compile(rb"^HTTP/1\.0|\r\nconnection: *close", re.IGNORECASE)
 CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\b", re.IGNORECASE)
 AGENT_NAME = re.compile(rb"\r\nagent-name: *(\S+)", re.IGNORECASE)
 
@@ -52,17 +59,42 @@ class Agent(NamedTuple):
         return f"{host}:{self.port}{self.prefix}"
 
 
+class _Pool(Task):
+    """The idle connections of a process. A free lock thus opens none, and starts no thread."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.idle: dict[Connection, float] = {}  # Each value says when it closes, oldest first.
+        self.loop.add(self, self._main())
+
+    async def _main(self) -> None:
+        try:
+            while self.idle:
+                oldest = next(iter(self.idle))
+                if self.idle[oldest] <= now():
+                    del self.idle[oldest]
+                    oldest.close()
+                else:
+                    await self.after(self.idle[oldest] - now()).sleep()
+        finally:
+            self.loop.pool = None
+            for connection in self.idle:
+                connection.close()
+
+
 class Connection:
-    """A connection to an agent, which opens when it is needed.
+    """A connection to an agent. When it is needed, it takes an idle socket or opens one.
 
     It stays open between calls, because each system call may have to wait for the GIL.
     """
 
-    def __init__(self, loop: Loop, agent: Agent) -> None:
+    def __init__(self, loop: Loop, agent: Agent, reuses: bool = True) -> None:
         self.agent = agent
         self.responder = b""  # The name of the agent that has answered the latest call, if any.
         self._loop = loop
+        self._reuses = reuses
         self._socket: _socket.socket | None = None
+        self._context: ssl.SSLContext | None = None
         self._tls: ssl.SSLObject | None = None
 
     def close(self) -> None:
@@ -72,14 +104,41 @@ class Connection:
                 sock.close()
             self._loop.sockets.discard(sock)
 
+    def park(self) -> None:
+        """Leave the socket to the next call of this process."""
+        if self._socket:
+            pool = self._loop.pool = self._loop.pool or _Pool()
+            if len(pool.idle) < MAX_IDLE:
+                pool.idle[copy.copy(self)] = now() + IDLE_TIME
+                self._socket = self._tls = None
+        self.close()
+
+    def _take_idle(self, tls: ssl.SSLContext | None) -> bool:
+        idle = self._loop.pool.idle if self._loop.pool and self._reuses else {}
+        for other in reversed(idle):
+            if other.agent == self.agent and other._context is tls and idle[other] > now():
+                del idle[other]
+                vars(self).update(vars(other), responder=b"")
+                return True
+        return False
+
     async def exchange(self, tls: ssl.SSLContext | None, request: bytes, limit: Limit) -> bytes:
-        """Return the raw response to an HTTP/1.0 request. After an error, the caller must close."""
+        """Return the head and the decoded body of a response. After an error, the caller must close."""
         self.responder = b""
         if limit.is_over():
             raise socket.timeout("timed out")
+        if not self._socket and self._take_idle(tls):
+            with contextlib.suppress(ConnectionError):
+                if response := await self._round_trip(request, limit):
+                    return response
+            self.close()  # The agent has closed it meanwhile, and every call may be repeated.
         if not self._socket:
             self._limit = limit.in_steps(CONNECT_STEP)
+            self._context = tls
             await self._open(tls)
+        return await self._round_trip(request, limit)
+
+    async def _round_trip(self, request: bytes, limit: Limit) -> bytes:
         self._limit = limit
         if self._tls:
             await self._drive_tls(functools.partial(self._tls.write, request))
@@ -91,11 +150,11 @@ class Connection:
             head, separator, content = response.partition(b"\r\n\r\n")
             if separator and (name := AGENT_NAME.search(head)):
                 self.responder = name[1]
-            length = CONTENT_LENGTH.search(head)
-            if separator and length and len(content) >= int(length[1]):
-                if b"\r\nconnection: keep-alive" in head.lower():
-                    return response
-                break
+            if separator and (body := _complete_body(head, content)) is not None:
+                if LAST_RESPONSE.search(head):
+                    self.close()
+                del self._limit  # An idle connection must keep no task alive.
+                return head + separator + body
         self.close()
         return response
 
@@ -161,3 +220,18 @@ class Connection:
         assert self._socket
         if not await self._limit.sleep(self._socket.fileno(), events):
             raise socket.timeout("timed out")
+
+
+def _complete_body(head: bytes, content: bytes) -> bytes | None:
+    """Return the body of a response, or None if more of it may follow."""
+    if not CHUNKED.search(head):
+        length = CONTENT_LENGTH.search(head)
+        return content if length and len(content) >= int(length[1]) else None
+    chunks: list[bytes] = []
+    at = 0
+    while content.endswith(b"\r\n\r\n") and (line := CHUNK_SIZE.match(content, at)):
+        if not (size := int(line[1], 16)):
+            return b"".join(chunks)
+        chunks.append(content[line.end():line.end() + size])
+        at = line.end() + size + 2
+    return None

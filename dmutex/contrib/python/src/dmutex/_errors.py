@@ -7,6 +7,8 @@ class LockError(RuntimeError):
     The attribute code is one of the codes in docs/reference/HTTP-REFERENCE.md if an agent has reported it.
     """
 
+    _warning = ""  # What the agent has said about a job that it has skipped.
+
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
@@ -14,8 +16,6 @@ class LockError(RuntimeError):
 
 class LockTimeoutError(LockError):
     """Another caller held the lock until the timeout had passed."""
-
-    _held_for = 0.0  # How long that caller had held the lock, in seconds.
 
 
 class LockNotOwnedError(LockError):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import collections
-import contextlib
 import itertools
 import math
 import threading
@@ -127,7 +126,8 @@ class Lease:
     async def _send(self, request: str, body: object, overall: Limit) -> dict[str, Any]:
         session = self._session
         task = overall.task
-        with contextlib.closing(Connection(task.loop, session.connection.agent)) as connection:
+        connection = Connection(task.loop, session.connection.agent)
+        try:
             while True:
                 limit = task.after(ATTEMPT_TIMEOUT, overall.is_over, STEP)
                 headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
@@ -144,3 +144,5 @@ class Lease:
                     await task.after(STEP).sleep()
                     if overall.is_over():
                         raise
+        finally:
+            connection.park()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import dis
 import functools
 import json
 import math
@@ -11,6 +12,7 @@ import os
 import sys
 import weakref
 from collections.abc import Callable, Iterator
+from types import FrameType
 from typing import Any, TypeVar, cast
 
 from ._agents import MAX_WAIT, Agents, lock_path
@@ -40,9 +42,11 @@ class _Block:
 
     method: Callable[[], object]  # A weak reference to the result of the lookup.
 
-    def __init__(self, lock: Lock | None, code: object) -> None:
-        self.lock = lock  # None means a lookup in the class, which ExitStack makes.
-        self.code = code  # The function that has made the lookup.
+    def __init__(self, lock: Lock | None, frame: FrameType) -> None:
+        self.lock = lock  # None means a lookup in the class, which ExitStack may make.
+        self.code = frame.f_code  # The function that has made the lookup.
+        instruction = dis.opname[frame.f_code.co_code[frame.f_lasti]]
+        self.is_statement = instruction == "LOAD_SPECIAL" or instruction.endswith("_WITH")
         self.caller = current_caller()
         own = [s for s in _active_sessions() if s.caller == self.caller]
         self.acquired = [s for s in own if not s.in_block]  # The caller's leases from acquire().
@@ -63,7 +67,7 @@ class _Exit:
         self._method = method
 
     def __get__(self, lock: Lock | None, owner: object = None) -> Callable[..., object]:
-        block = _Block(lock, sys._getframe(1).f_code)
+        block = _Block(lock, sys._getframe(1))
         bound = functools.partial(self._method, *([lock] if lock else []), block=block)
         block.method = weakref.ref(bound)
         _next_block.set(block)
@@ -163,7 +167,7 @@ class Lock:
         return held
 
     def __enter__(self) -> Lease:
-        session, block = self._prepare_block(sys._getframe(1).f_code)
+        session, block = self._prepare_block(sys._getframe(1))
         try:
             session.start(session.main)
             session.result()
@@ -173,7 +177,7 @@ class Lock:
             raise
 
     async def __aenter__(self) -> Lease:
-        session, block = self._prepare_block(sys._getframe(1).f_code)
+        session, block = self._prepare_block(sys._getframe(1))
         try:
             session.start(session.main)
             await session.result_async()
@@ -200,15 +204,18 @@ class Lock:
                 await session.finished.wait_async()
             _report(session, error)
 
-    def _prepare_block(self, code: object) -> tuple[Session, _Block | None]:
+    def _prepare_block(self, caller: FrameType) -> tuple[Session, _Block | None]:
         """Return a new session, and the lookup of __exit__ that the calling function has made."""
         block = _next_block.get()
         _next_block.set(None)
         session = self._prepare(self._timeout, self._timeout_note)
         session.in_block = True
-        if not (block and block.code is code and block.lock in (None, self) and block.method()):
+        if not (block and block.lock in (None, self) and block.method()):
             return session, None
-        if block.lock:  # This excludes an ExitStack, which a program may drop to keep its locks.
+        # An ExitStack always makes the lookup, but may leave it to other functions.
+        if block.code is not caller.f_code and caller.f_globals is not vars(contextlib):
+            return session, None
+        if block.is_statement:  # A program may drop an ExitStack to keep its locks.
             method = block.method
             session.abandoned = lambda: method() is None
         return session, block

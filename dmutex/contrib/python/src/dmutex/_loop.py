@@ -265,6 +265,8 @@ class Loop:
         self.offloaded: dict[object, _Offloaded] = {}
         self.sentinels: dict[object, Task] = {}  # For each agent, the waiter that watches it.
         self.admissions: dict[object, Any] = {}  # The Admission of each agent.
+        self.batches: dict[object, Any] = {}  # The Batches of each agent and TTL.
+        self.pool: Any = None  # The task that keeps the idle connections, if there are any.
         self.exiting: object = None  # The thread that runs the exit handlers, if others still run.
         self._mailbox = Mailbox()
         self.sockets: set[_socket.socket] = {self._mailbox.reader, self._mailbox.writer}
@@ -310,7 +312,7 @@ class Loop:
 
     def add(self, task: Task, coroutine: Coroutine[Any, Any, None]) -> None:
         self.tasks[task] = coroutine
-        self._ready.append((task, None))
+        (self._urgent if task.urgent else self._ready).append((task, None))
 
     def resume(self, task: Task, socket_is_ready: bool) -> None:
         if task in self._blocked:
@@ -351,6 +353,7 @@ class Loop:
                 self.resume(task, False)
                 coroutine.close()
             task.abort(LockError(f"the background thread of dmutex has failed: {cause!r}"))
+        self.batches.clear()
         self._urgent.clear()
         self._ready.clear()
 

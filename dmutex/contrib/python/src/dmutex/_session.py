@@ -19,24 +19,26 @@ from typing import Any
 from ._admission import Admission
 from ._agents import (
     LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, check_name, lock_path,
-    needs_watching,
+    needs_watching, too_old,
 )
+from ._batch import JOIN_TIME, MAX_PACE, Batch
 from ._connection import Agent, Connection
 from ._errors import (
     LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
 )
 from ._loop import STEP, Limit, Loop, Task, never
 from ._waiting import (
-    Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep,
+    Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep, wall_clock,
 )
 
 CALL_TIMEOUT = 1.0  # The lowest time limit of a renewal.
 TRY_PATIENCE = 1.0  # How long a caller that does not wait retries an unavailable agent.
 TRY_ADMISSION = 3.0  # How long a caller that does not wait for the lock waits for admission.
-RENEW_INTERVAL = 0.25  # However long the TTL is, a holder learns of a loss within this time.
+ABANDON_TIME = 0.25  # How soon a lease notices that its with statement has ended without __exit__.
+BEGIN_TIME = 20.0  # How long after the end of its wait the agent may decide whether a job runs.
 RESULT_PATIENCE = 600  # How long the result of a job is retried, as in the Go client.
 CLEANUP_TIME = 1.25  # How long a call waits for an unavailable agent after an interrupt.
-ANSWER_TIME = 0.75  # The longest time between two responses of a healthy agent.
+ANSWER_TIME = 0.5  # How late a healthy agent answers a poll.
 EXIT_TIME = 3.0  # How long the exit of the interpreter waits for releases.
 
 
@@ -54,6 +56,12 @@ class _Validity:
         self.answer_by = answer_by  # From this reading of the task's clock, the agent is at fault.
         self.confirm_time = min(CALL_TIMEOUT, seconds / 3)  # The time for that renewal.
         self._confirm_by: float | None = None  # When it ends on the task's clock, after a pause.
+
+    def shift(self, seconds: float) -> None:
+        """Continue on a task's clock that is some seconds ahead of the previous one."""
+        self.answer_by += seconds
+        if self._confirm_by is not None:
+            self._confirm_by += seconds
 
     def is_over(self, reading: float, task_clock: float, held_until: float) -> bool:
         if self._confirm_by is None:
@@ -86,12 +94,14 @@ class Session(Task):
         self.abandoned: Callable[[], bool] = never  # Reports that its with statement has ended.
         self.grant: dict[str, Any] = {}  # The response to acquire.
         self.loss: LockNotOwnedError | None = None
-        self.balancer: LoadBalancerError | None = None  # Set if that error has ended the lease.
         self.interrupted = False  # The caller must not wait long for the release.
         self.lost = _LossEvent(self)
         self.step_down = _LossEvent(self)
         self.step_down_at = math.inf  # When the agent first asked the holder to step down.
         self.validity = _Validity()
+        self.held_until = 0.0  # The time of the latest attempt to renew, plus the TTL.
+        self.is_forgotten = False  # The agent has crashed, but the members honor the deadline.
+        self.is_unstarted = "job" in options  # The release removes the attempt of the job.
         self.finished = Event()  # The request or the lease has been released.
 
         self._timeout = timeout
@@ -102,10 +112,9 @@ class Session(Task):
         self._waits_at: Agent | None = None
         self._queued_at: Agent | None = None  # The agent that has accepted the request.
         self._trusts_agent = False  # If this is false, the next poll checks the agent's health.
-        self._held_until = 0.0  # The time of the latest attempt to renew, plus the TTL.
+        self._grantor = b""  # The name of the agent that has granted the lease.
+        self._timer: Task = self  # The task whose clock counts for the validity.
         self._failure: object = "the agent could not extend it, or the interpreter was paused"
-        self._renew_at = 0.0
-        self._renew_limit = CALL_TIMEOUT
         self._too_slow: UnavailableError | None = None  # Set after a late renewal of a new lease.
 
     @property
@@ -162,6 +171,8 @@ class Session(Task):
             self.step_down.set()
 
     def abort(self, error: LockError) -> None:
+        if hasattr(self, "connection"):
+            self.connection.close()
         self._expire(error)
         self._finish()
         super().abort(error)
@@ -173,10 +184,11 @@ class Session(Task):
             is_busy = isinstance(error, LockTimeoutError)
             if is_busy or (isinstance(error, UnavailableError) and not self._wait_left()):
                 error.args = (f"{error}{self._timeout_note}",)
-            if not is_busy:
+            if not is_busy and getattr(error, "code", "") != "skipped":
                 await self._withdraw()
             await self._fail(error)
         else:
+            self.connection.park()
             self.settle()
             await self._keep_renewing()
             await self._release()
@@ -184,7 +196,7 @@ class Session(Task):
 
     def _finish(self) -> None:
         if hasattr(self, "connection"):
-            self.connection.close()
+            self.connection.park()
         self.finished.set()
 
     async def _fail(self, error: Exception) -> None:
@@ -215,15 +227,15 @@ class Session(Task):
             await self.agents.reject_balancer(connection, self.path, limit)
         except LoadBalancerError as error:
             if self.settled:
-                self.balancer = error
-                self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost: {error}",
-                                            reason="expired"))
+                self._expire(error)
             raise error from None
 
     async def _acquire_at(self, agent: Agent, several: bool) -> None:
         self.connection = Connection(self.loop, agent)
         self._waits_at = agent
         try:
+            if "job" in self.options:  # Behind a load balancer, its result could not be recorded.
+                await self.agents.check_once(agent, self.path, self.after(CALL_TIMEOUT, self.is_ending))
             try:
                 await self._wait_in_queue(several)
             except UnavailableError as error:
@@ -242,7 +254,8 @@ class Session(Task):
 
     async def _wait_in_queue(self, several: bool) -> None:
         agent = self.connection.agent
-        overdue = self.after(self._wait_left() + POLL_TIMEOUT)
+        is_job = "job" in self.options
+        overdue = self.after(self._wait_left() + (BEGIN_TIME if is_job else POLL_TIMEOUT))
         warning = None
         self._trusts_agent = False
         while not overdue.is_over():
@@ -253,6 +266,8 @@ class Session(Task):
                         return
                 elif response.get("code") != "waiting":
                     raise LockError(f"the server at {agent} is not an agent: check DMUTEX_API")
+                elif response.get("beginning"):
+                    continue
                 if several and response.get("no_quorum"):
                     cause = (response.get("diagnosis") or response.get("joining")
                              or 'check "dmutex members"')
@@ -261,7 +276,9 @@ class Session(Task):
                 if response.get("warning", warning) != warning:
                     warning = response["warning"]
                     self.warn(str(warning))
-            except LockNotOwnedError:  # The lease has ended before the caller learned of it.
+            except LockNotOwnedError as error:  # The lease has ended before the caller learned of it.
+                if is_job and error.reason == "forced":
+                    raise
                 self._request = ""
             await self.pause(STEP)
         raise self._too_slow or UnavailableError(
@@ -320,10 +337,8 @@ class Session(Task):
             answered = not response.get("overloaded")
             self._queued_at = agent
             return response
-        except LockTimeoutError:
-            answered = True
-            raise
-        except UnavailableError as error:
+        except LockError as error:
+            answered = error.code in ("busy", "skipped")
             if error.code == "timeout" and admission.answered_at < sent and not self.is_ending():
                 admission.dismiss_waiting()
             raise
@@ -339,6 +354,9 @@ class Session(Task):
         limit = min(poll + POLL_SLACK, wait + CALL_TIMEOUT) if self._timeout else POLL_TIMEOUT
         body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000),
                     poll_ms=int(poll * 1000))
+        if "job" in body:  # The agent may begin the job after the wait has ended.
+            body.update(job=dict(body["job"], now=wall_clock()),
+                        poll_ms=int(min(poll, limit - CALL_TIMEOUT / 2) * 1000))
         if until_queued:
             body["until_queued"] = True
         give_up = self.after(limit, lambda: self.is_ending() or cancel())
@@ -361,14 +379,22 @@ class Session(Task):
                     return
 
     async def _adopt(self, grant: dict[str, Any]) -> bool:
-        """Renew a new lease, because only that starts its TTL. Report whether it is usable."""
+        """Renew a new lease if it has aged, or has a long TTL. Report whether it is usable."""
         self.grant = grant
+        self._grantor = self.agents.name_at(self.connection.agent)
         check_name(self.lock_name, grant)
+        if "extension_ms" not in grant and self._shares_renewals():
+            raise too_old(self.connection.agent, "renew several leases of one process")
         self.urgent = True
         self.validity = _Validity()
         began = self.clock
+        valid, age = grant.get("valid_ms", 0) / 1000, now() - self._requested_at
+        if valid > self.ttl * 2 / 3 and age < min(valid, MAX_PACE) / 8:
+            self.held_until = self._requested_at + valid
+            self._update(grant, self._requested_at, began - age)
+            return True
         try:
-            await self._renew(POLL_TIMEOUT, self.is_ending)
+            await self._renew()
         except (LockNotOwnedError, UnavailableError) as error:
             if isinstance(error, UnavailableError) and self._accepts_stale_grant():
                 self._update(grant, self._requested_at, began)
@@ -382,6 +408,11 @@ class Session(Task):
             return now() < self.validity.deadline
         self._note_late_renewal(took)
         return False
+
+    def _shares_renewals(self) -> bool:
+        key = (self.agents, self.connection.agent, self.ttl)
+        held = [s for s in _sessions(self.loop) if s.validity.deadline and not s.must_stop()]
+        return any(s is not self and (s.agents, s.connection.agent, s.ttl) == key for s in held)
 
     def _accepts_stale_grant(self) -> bool:
         """Report whether the caller receives a new lease, although its renewal has failed.
@@ -408,27 +439,49 @@ class Session(Task):
         limit = POLL_TIMEOUT if self.grant else 5 * STEP  # A renewed lease would last for its ttl.
         if self._request:
             with contextlib.suppress(Exception):
-                await self._call("release", {"secret": self._request}, self.after(limit))
+                await self._call("release", self._release_body(self._request), self.after(limit))
         self._request = ""
 
-    async def _renew(self, seconds: float, cancel: Callable[[], bool]) -> None:
+    def _release_body(self, secret: str) -> dict[str, Any]:
+        """Omit what is false, because an agent refuses a field of a later version."""
+        return {"secret": secret, "unstarted": True} if self.is_unstarted else {"secret": secret}
+
+    async def _renew(self) -> None:
         sent = now()
         started = self.clock
-        self._held_until = sent + self.ttl
-        limit = self.after(seconds, cancel, STEP)
+        self.held_until = sent + self.ttl
+        limit = self.after(POLL_TIMEOUT, self.is_ending, STEP)
         response = await self._call("renew", {"secret": self.grant["secret"]}, limit)
         self._update(response, sent, started)
+
+    def note_renewal(self, result: dict[str, Any] | Exception, sent: float, started: float) -> None:
+        """Apply the result of a call of the batch."""
+        agent = self.connection.agent
+        if isinstance(result, dict):
+            self._update(result, sent, started)
+        elif self.is_ending():
+            pass
+        elif isinstance(result, LoadBalancerError):
+            self._expire(result)
+        elif isinstance(result, LockNotOwnedError) and result.reason != "unknown":
+            self.lose(result)
+        elif isinstance(result, LockNotOwnedError) and self.agents.name_at(agent) != self._grantor:
+            self._note_failure(LockError(f"another agent answers at {agent}: if that address is a "
+                                         "load balancer, list the address of each agent instead"))
+        else:
+            self.is_forgotten = isinstance(result, LockNotOwnedError)
+            self._note_failure(result)
+        if self.loss or self.abandoned():
+            self.wake()
 
     def _update(self, response: dict[str, Any], sent: float, started: float) -> None:
         """Apply a response. Its call began at these readings of now() and of the task's clock."""
         valid = response.get("valid_ms", 0) / 1000
-        answer_by = min(self.clock + ANSWER_TIME, started + valid - STEP)
+        answer_by = min(self._timer.clock + valid / 10 + ANSWER_TIME, started + valid - STEP)
         if sent + valid > self.validity.deadline:
             self.validity = _Validity(sent, valid, answer_by)
         else:
             self.validity.answer_by = answer_by
-        self._renew_at = sent + min(valid / 8, RENEW_INTERVAL)
-        self._renew_limit = max(CALL_TIMEOUT, min(valid / 2, POLL_TIMEOUT))
         if "step_down" in response:
             self.step_down_at = min(self.step_down_at, now())
             self.step_down.set()
@@ -436,34 +489,29 @@ class Session(Task):
     def _note_failure(self, error: Exception) -> None:
         """Record a failed renewal. The deadline stands, whatever has failed."""
         self._failure = str(error)
-        self.validity.answer_by = self.clock
+        self.validity.answer_by = self._timer.clock
 
     def _has_expired(self) -> bool:
         reading = now()  # Read the clock first, because a renewal may replace self.validity.
-        return self.validity.is_over(reading, self.clock, self._held_until)
+        return self.validity.is_over(reading, self._timer.clock, self.held_until)
 
-    def _must_stop(self) -> bool:
+    def must_stop(self) -> bool:
         return self.is_ending() or self.loss is not None or self._has_expired()
 
     async def _keep_renewing(self) -> None:
-        pause = STEP / 2
-        while True:
-            await self.after(max(pause, self._renew_at - now()), self._must_stop).sleep()
-            if self._must_stop():
-                break
-            try:
-                await self._renew(self._renew_limit, self._must_stop)
-                pause = STEP / 2
-            except LockNotOwnedError as error:
-                self.lose(error)
-            except Exception as error:
-                self._note_failure(error)
-                pause = STEP
+        await self.after(min(JOIN_TIME, self.ttl / 64), self.must_stop).sleep()
+        if not self.must_stop():
+            batch = Batch.join(self)
+            self.validity.shift(batch.clock - self.clock)
+            self._timer = batch
+            await self.after(math.inf, self.must_stop).sleep()
+            batch.leave(self)
+            self.validity.shift(self.clock - batch.clock)
+            self._timer = self
         if not self.is_ending():
             self._expire(self._failure)
-            self.connection.close()
         # The work may still be running, so the lock must not be released yet.
-        await self.after(self.ttl, self.is_ending, RENEW_INTERVAL).sleep()
+        await self.after(self.ttl, self.is_ending, ABANDON_TIME).sleep()
 
     def _expire(self, cause: object) -> None:
         self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost, because its lease was "
@@ -472,7 +520,7 @@ class Session(Task):
     async def _release(self) -> None:
         """Release the lock, and set loss unless it is certain that the lock was held until now."""
         in_time = now() < self.validity.deadline
-        body = {"secret": self.grant["secret"], "gave_up": self.loss is not None}
+        body = dict(self._release_body(self.grant["secret"]), gave_up=self.loss is not None)
         overdue = self.after(CLEANUP_TIME)
 
         def is_hurried() -> bool:

@@ -16,10 +16,13 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 # Only on Windows does a wait for a native lock delay KeyboardInterrupt.
 LONGEST_BLOCK = 0.2 if sys.platform == "win32" else 86400.0
+
+CLOCK_BOOTTIME = 7  # Its number on Linux. Some builds of Python lack the constant.
 
 Caller = Callable[[], object]  # A weak reference, so that a lease keeps no abandoned task alive.
 Gate = tuple[Callable[[], object], Callable[[float], object]]
@@ -41,11 +44,15 @@ native_lock = unpatched("_thread", "allocate_lock")
 def now() -> float:
     """Read a monotonic clock that continues while the machine sleeps."""
     if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+        return time.clock_gettime(CLOCK_BOOTTIME)
     elif sys.platform == "darwin" and hasattr(time, "CLOCK_MONOTONIC"):
         return time.clock_gettime(time.CLOCK_MONOTONIC)
     else:
         return time.monotonic()
+
+
+def wall_clock() -> str:
+    return datetime.now().astimezone().isoformat()
 
 
 def current_thread() -> Caller:
