@@ -44,9 +44,9 @@ type batch struct {
 	joined chan struct{} // It receives a value when the first renewal of a lease is due.
 
 	// The mutex of the owner guards these fields.
-	leases []*Lease
-	listedAt time.Time // The latest call has the leases that were due at this time.
-	stop   context.CancelFunc // It ends the renewals. It is nil before the first one.
+	leases   []*Lease
+	listedAt time.Time          // The latest call has the leases that were due at this time.
+	stop     context.CancelFunc // It ends the renewals. It is nil before the first one.
 }
 
 // join begins to renew a lease. It reports whether the lease shares its calls with another one.
