@@ -113,6 +113,8 @@ func floods() map[string]flood {
 		"The checkpoint":                            {overloads: true, restarts: true, run: greedy("lock", 8, (*intruder).hoard)},
 		"Fencing tokens":                            {run: greedy("lock", 50, (*intruder).churn)},
 		"The log and the events":                    {run: greedy("lock", 50, (*intruder).giveUp)},
+		"Renewals of several leases":                {run: greedy("lock", 100, (*intruder).renewUnknownLeases)},
+		"Jobs in an acquire call":                   {run: greedy("lock", 100, (*intruder).failJob)},
 		"Scrapes":                                   {run: func(a *attack) { a.intrude("read", "*", 200, get("/metrics", "/v1/events")) }},
 	}
 }
@@ -346,3 +348,22 @@ func (in *intruder) churn() { in.acquireAndRelease(`{"token":true}`, "") }
 
 // giveUp causes a warning in the log and in the events.
 func (in *intruder) giveUp() { in.acquireAndRelease("{}", strings.Repeat("a", 256)) }
+
+// renewUnknownLeases sends the largest list.
+func (in *intruder) renewUnknownLeases() {
+	key := fmt.Sprintf(`{"lock":%q,"secret":"0123456789abcdef"},`, in.newName())
+	in.call(http.MethodPost, wire.RenewAllPath, `{"leases":[`+strings.TrimSuffix(strings.Repeat(key, wire.MaxRenewed), ",")+`]}`)
+}
+
+// failJob makes attempts of one job, and tries to begin it while one of them runs.
+func (in *intruder) failJob() {
+	name := in.newName()
+	for in.ctx.Err() == nil {
+		now := time.Now().Format(time.RFC3339Nano)
+		job := fmt.Sprintf(`{"job":{"period":"daily","attempts":1000000,"retry_delay_ms":0,"asked":%q,"now":%[1]q}}`, now)
+		if secret := in.post(name, "acquire", job); secret != "" {
+			in.post(name, "acquire", job)
+			in.post(name, "release", `{"secret":"`+secret+`"}`)
+		}
+	}
+}

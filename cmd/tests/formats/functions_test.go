@@ -29,6 +29,7 @@ func pinnedFunctions() map[string]string {
 		"cmd/internal/supervise/runner Processes.Namespace": identities,
 		"cmd/internal/supervise/runner Reserve":             local,
 		"dmutex checkpointID":                               pinned,
+		"dmutex/internal/job callKeyOf":                     pinned,
 		"dmutex/internal/statedir CheckLog":                 local,
 		"dmutex/internal/statedir CheckOriginal":            copies,
 		"dmutex/internal/statedir ClockID":                  identities,

@@ -41,6 +41,7 @@ func TestFormatsArePinned(t *testing.T) {
 	lease := ident.Lease{Node: "n", Call: 13}
 	lease.Request = node.RequestID{Incarnation: node.Incarnation{Start: 10, Random: 11}, Counter: 12}
 	current["lease ID"] = lease
+	current["key of a call"] = callKeyOf("an ID")
 	written := failedRun(t, lease)
 	add("written", written.Data)
 	current["expiry of a record"] = written.Expires.UnixMilli()

@@ -237,6 +237,7 @@ def test_an_unrenewed_lease_ends_at_its_deadline(gateway, name):
 
 def test_a_caller_that_can_wait_needs_a_renewal(gateway, name):
     gateway.pages["renew"] = OVERLOADED
+    gateway.rewrite = lambda path: time.sleep(0.3) or path  # The grant has aged when it arrives.
     with gateway.client.lock(name, timeout=3, ttl=2):
         assert gateway.count("acquire") > 1
 

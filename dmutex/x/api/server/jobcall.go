@@ -48,6 +48,9 @@ func (l *lease) noteCall(from caller, request *wire.AcquireRequest) error {
 	return nil
 }
 
+// isBeginning reports whether the node is deciding on the job. The caller must hold l.mu.
+func (l *lease) isBeginning() bool { return l.job != nil && l.job.isBeginning }
+
 // beginJob implements [proxy.Job.Begin].
 func (l *lease) beginJob(ctx context.Context, held proxy.Lease, r wire.BeginRequest) (wire.BeginResponse, error) {
 	defer func() {

@@ -217,3 +217,13 @@ func TestLeaseWithoutAnAttemptIsNeverGivenToAJob(t *testing.T) {
 		c.finish(lease, status.JobSucceeded)
 	})
 }
+
+// The request has waited behind a holder, but that is no reason to end its polls any more.
+func TestPollWaitsWhileTheJobBegins(t *testing.T) {
+	withJobs(t, func(t *testing.T, c *cluster) {
+		holder, j := c.hold("n02", "x"), c.jobRun("a", "")
+		time.AfterFunc(time.Second, func() { _ = holder.Unlock() })
+		j.poll(t.Context())
+		c.finish(j.want("200", `"secret":"a-0123456789abcdef","wait_ms":9000,"poll_ms":2000,"until_queued":true,`), status.JobSucceeded)
+	})
+}

@@ -216,7 +216,7 @@ func (l *lease) stillWaiting() error {
 		w.Since += age
 	}
 	response := status.CodeWaiting.Errorf("the request is still queued; repeat the call")
-	if l.job != nil && l.job.isBeginning {
+	if l.isBeginning() {
 		response.Beginning = true
 		return response
 	}

@@ -89,7 +89,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 		return nil, err
 	}
 	err = l.await(ctx, cmp.Or(pollTime(ctx, request.PollMS), untilWaitEnds), func() bool {
-		queued := request.UntilQueued && request.WaitMS > 0 && l.waiting.Holder != ""
+		queued := request.UntilQueued && request.WaitMS > 0 && l.waiting.Holder != "" && !l.isBeginning()
 		news := l.hasNews || queued
 		endsPoll := request.PollMS > 0 && news
 		return l.held != nil || endsPoll

@@ -113,7 +113,7 @@ class Batch(Task):
             results = await self._send(task, connection, leases, wait)
             extensions = (r.get("extension_ms", 0) if isinstance(r, dict) else 0 for r in results)
             self._extended_at = sent + min(extensions) / 1000
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001  # No failure may end the renewals.
             results = [error] * len(leases)
             self._begin_at = now() + STEP
         for lease, result in zip(leases, results):
