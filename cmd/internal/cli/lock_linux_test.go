@@ -108,7 +108,7 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 func refusingJobs(t testing.TB, api, fields string) string {
 	mux := http.NewServeMux()
 	mux.Handle("/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
-	mux.HandleFunc("/v1/locks/job/begin", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("/v1/locks/job/acquire", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "{"+fields+"}", http.StatusConflict)
 	})
 	server := httptest.NewServer(mux)
