@@ -27,8 +27,8 @@ const deadmanName = "lock-deadman"
 // order to kill the descendants outside the group.
 //
 // The process is a member of the group, and blocks all signals. Its pending signals therefore show
-// what the group has received, for example from the keyboard, and it announces each with SIGURG. The process has no exit signal, so
-// wait4 ignores it without the flag WALL.
+// what the group has received, for example from the keyboard, and it announces each with SIGURG. The
+// process has no exit signal, so wait4 ignores it without the flag WALL.
 type deadman struct {
 	pid    int // It is zero if there is no process.
 	socket int // It carries new times to the process.

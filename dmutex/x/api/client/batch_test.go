@@ -34,15 +34,19 @@ func TestOneCallRenewsAllLeases(t *testing.T) {
 		1713 A a/watch {secret:L} -> silent
 		1738 A /v1/renew {leases:[{lock:a,secret:L},{lock:b,secret:L}]} -> silent`
 	play(t, []scenario{
-		{"a new lease joins at once, and the next poll follows the members", one, three,
+		{
+			"a new lease joins at once, and the next poll follows the members", one, three,
 			begins + fmt.Sprintf(`{"leases":[%s,%[1]s,%[1]s]}`, held) + overdue + `
-			313 A /v1/renew {leases:[{lock:a,secret:L},{lock:b,secret:L},{lock:c,secret:L}],wait_ms:3812} -> silent`},
-		{"a loss ends only its lease, and a forgotten lease lasts", one, three,
+			313 A /v1/renew {leases:[{lock:a,secret:L},{lock:b,secret:L},{lock:c,secret:L}],wait_ms:3812} -> silent`,
+		},
+		{
+			"a loss ends only its lease, and a forgotten lease lasts", one, three,
 			begins + `{"leases":[{"error":{"code":"not_held","message":"m","reason":"forced"}},` +
 				`{"error":{"code":"not_held","message":"m","reason":"unknown"}},` + held + `]}` + overdue + `
 			313 a ended: lost forced ErrLost
 			363 A c/watch {secret:L} -> silent
-			1863 A c/watch {secret:L} -> silent`},
+			1863 A c/watch {secret:L} -> silent`,
+		},
 	})
 }
 

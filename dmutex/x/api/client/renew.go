@@ -168,7 +168,10 @@ func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout ti
 func (a *acquisition) hasOldAgent(ctx context.Context) bool {
 	request, err := newRequest(a.agent, http.MethodPost, wire.RenewAllPath,
 		wire.RenewAllRequest{Leases: []wire.LeaseKey{{Lock: a.name}}})
-	return err == nil && errors.Is(a.client.send(ctx, a.agent, request, &struct{}{}, responseSlack), status.CodeBadRequest)
+	if err == nil {
+		err = a.client.send(ctx, a.agent, request, &struct{}{}, responseSlack)
+	}
+	return errors.Is(err, status.CodeBadRequest)
 }
 
 func errOldAgent(at agent, task string) error {
@@ -182,7 +185,8 @@ func (l *Lease) callRenewal(ctx context.Context, path string, body, result any, 
 	if err != nil {
 		return err
 	}
-	return l.client.sendToOneAgent(context.WithValue(ctx, renewalKey{}, true), l.agent, l.name, request, result, timeout)
+	ctx = context.WithValue(ctx, renewalKey{}, true)
+	return l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, timeout)
 }
 
 // renewalKey marks the context of a renewal.

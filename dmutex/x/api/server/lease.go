@@ -124,6 +124,7 @@ func (l *lease) startWaiting(request *wire.AcquireRequest, granted permit) {
 		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { endWait(context.DeadlineExceeded) })
 	}
 	go func() {
+		defer endWait(nil)
 		if awaitPermit != nil {
 			if err := awaitPermit(); err != nil {
 				l.onResult(nil, err)
