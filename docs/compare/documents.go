@@ -14,6 +14,7 @@ const (
 	beginFaults   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -faults all -update -->\n"
 	beginTraffic  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -traffic -update -->\n"
 	beginStress   = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -stress -update -->\n"
+	beginCallers  = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -callers -update -->\n"
 	beginOverload = "<!-- Begin of the results. Update them with: " +
 		"cd docs/compare && go run . -overload all -update -->\n"
 	endResults = "<!-- End of the results. -->\n"

@@ -23,11 +23,11 @@ import (
 const patience = time.Minute
 
 type options struct {
-	rounds           int
-	duration         time.Duration
-	sites, update    bool
-	traffic, stress  bool
-	faults, overload string
+	rounds                   int
+	duration                 time.Duration
+	sites, update            bool
+	traffic, stress, callers bool
+	faults, overload         string
 }
 
 func main() {
@@ -38,6 +38,7 @@ func main() {
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
 	flag.BoolVar(&o.traffic, "traffic", false, "measure only the traffic")
 	flag.BoolVar(&o.stress, "stress", false, "measure only lost packets, frozen servers and contention between sites")
+	flag.BoolVar(&o.callers, "callers", false, "measure only the CPU time of each feature through each interface")
 	flag.BoolVar(&o.update, "update", false, "write the results into the documents and chart.svg")
 	flag.StringVar(&o.faults, "faults", "",
 		"instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
@@ -53,6 +54,8 @@ func main() {
 		err = runEmbedded(ctx, args[1], args[2], args[3], activity(args[4]), args[5:])
 	case len(args) > 4 && args[0] == "clients":
 		err = runClients(ctx, args[1], args[2], args[3], args[4:])
+	case len(args) > 7 && args[0] == "worker":
+		err = runWorker(ctx, args[1:])
 	case len(args) > 1 && args[0] == "job":
 		err = runJob(ctx, args[1:])
 	case len(args) > 0 || o.rounds < 1 || o.duration <= 0:
@@ -61,6 +64,8 @@ func main() {
 		err = compareFaults(ctx, o, os.Stdout, os.Stderr)
 	case o.overload != "":
 		err = compareOverload(ctx, o, os.Stdout, os.Stderr)
+	case o.callers:
+		err = compareCallers(ctx, o, os.Stdout, os.Stderr)
 	case o.traffic:
 		err = compareTraffic(ctx, o, os.Stdout, os.Stderr)
 	case o.stress:

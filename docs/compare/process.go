@@ -23,8 +23,8 @@ const (
 // A process is a child process that has printed its first line.
 type process struct {
 	cmd    *exec.Cmd
-	stdin  io.Closer
-	stdout io.Closer
+	stdin  io.WriteCloser
+	stdout io.ReadCloser
 	stderr bytes.Buffer
 	line   string
 }

@@ -1,0 +1,236 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// A driver has the features of one interface at one server. Those that it lacks are nil.
+type driver struct {
+	lock        client
+	free        func(ctx context.Context, name string) error // It replaces lock and unlock, if it is set.
+	update, job func(ctx context.Context, name string) error
+	watch       func(ctx context.Context, name string) // It blocks.
+	isCommand   bool
+}
+
+func newDriver(ctx context.Context, title, program string, v view) (d driver, err error) {
+	addr := v.addrs[v.first]
+	switch title {
+	case "embedded":
+		cfg := dmutexConfig(rand.Text(), v)
+		cfg.Role = dmutex.RoleClient
+		node, err := dmutex.Start(cfg)
+		if err != nil {
+			return d, err
+		}
+		return lockerDriver(node.Locker), nil
+	case "Connect":
+		locks, err := dmutex.Connect(dmutex.Remote{Addr: addr})
+		return lockerDriver(locks), err
+	case "plain HTTP":
+		d.lock, err = dialPlainHTTP(ctx, v)
+	case "command":
+		d = commandDriver(program, "lock", "--api", addr)
+		d.job = runner([]string{program, "lock", "--api", addr, "--once", "daily UTC"}, "--", "true")
+		d.update = runner([]string{program, "value", "--api", addr, "--set", "1"})
+	case "etcdctl":
+		d = commandDriver("etcdctl", "--endpoints", addr, "lock")
+	case "etcd":
+		v.local = addr
+		update, dialErr := dialEtcdUpdater(v)
+		d.update = func(ctx context.Context, name string) error { _, err := update(ctx, name); return err }
+		d.lock, err = dialEtcd(ctx, v)
+		err = errors.Join(err, dialErr)
+	}
+	return d, err
+}
+
+func lockerDriver(locks *dmutex.Locker) driver {
+	return driver{
+		lock: func(ctx context.Context, name string) (held, error) {
+			lease, err := locks.Mutex(name, dmutex.WithToken()).Lock(ctx)
+			return held{unlock: func() error { return lease.Unlock() }}, err //nolint:gocritic // lease may be nil.
+		},
+		update: func(ctx context.Context, name string) error {
+			return locks.Mutex(name).Update(ctx, func(v dmutex.Value) dmutex.Value {
+				v.Data, _ = incremented(v.Data)
+				return v
+			})
+		},
+		job: func(ctx context.Context, name string) error {
+			_, err := locks.Mutex(name).DoOnce(ctx, dmutex.Schedule{Period: "daily UTC"},
+				func(context.Context, *dmutex.Lease) error { return nil })
+			return err
+		},
+		watch: func(ctx context.Context, name string) {
+			for range locks.Mutex(name).Watch(ctx) { //nolint:revive // Only the cost of the watch matters.
+			}
+		},
+	}
+}
+
+func commandDriver(line ...string) driver {
+	return driver{
+		isCommand: true,
+		free:      runner(line, "--", "true"),
+		lock: func(ctx context.Context, name string) (held, error) {
+			p, err := startProcess(ctx, slices.Concat(line, []string{name, "--", "sh", "-c", "echo; exec cat"})...)
+			return held{unlock: func() error { return waitIfStarted(p) }}, err
+		},
+	}
+}
+
+// runner returns a function that runs a command line with a name between two lists of arguments.
+func runner(before []string, after ...string) func(context.Context, string) error {
+	return func(ctx context.Context, name string) error {
+		_, err := output(command(ctx, before[0], slices.Concat(before[1:], []string{name}, after)...))
+		return err
+	}
+}
+
+// runWorker is the main function of a worker. Its arguments are the title, the dmutex program, the addresses,
+// the feature, the size and the seconds. See [column.measure].
+func runWorker(ctx context.Context, args []string) error {
+	n := len(args)
+	size, errSize := strconv.Atoi(args[n-2])
+	d, errTime := time.ParseDuration(args[n-1] + "s")
+	var drivers []driver
+	err := errors.Join(errSize, errTime)
+	feature := args[n-3]
+	count := 1
+	switch {
+	case feature == "handoff" && args[0] == "etcd": // The callers of one session do not exclude each other.
+		count = size
+	case feature == "handoff":
+		count = 2
+	}
+	for i := 0; i < count && err == nil; i++ {
+		var next driver
+		v := view{addrs: args[2 : n-3], first: i % 2, ttl: defaultTTL, callers: size}
+		next, err = newDriver(ctx, args[0], args[1], v)
+		drivers = append(drivers, next)
+	}
+	switch {
+	case err != nil:
+		return err
+	case slices.Contains([]string{"hold", "wait", "watch"}, feature):
+		return drivers[0].idle(ctx, args[0], feature, size)
+	}
+	return work(ctx, drivers, feature, size, d)
+}
+
+// operation returns what one caller repeats, or nil.
+func (d driver) operation(feature, shared string) func(context.Context) error {
+	free := d.free
+	if free == nil {
+		free = func(ctx context.Context, name string) error { return pair(ctx, d.lock, name, nil) }
+	}
+	call := map[string]func(context.Context, string) error{
+		"free": free, "handoff": free, "update": d.update, "job": d.job,
+	}[feature]
+	own := newName()
+	if call == nil {
+		return nil
+	}
+	return func(ctx context.Context) error {
+		switch feature {
+		case "handoff":
+			return call(ctx, shared)
+		case "update":
+			return call(ctx, own)
+		}
+		return call(ctx, newName())
+	}
+}
+
+// work repeats an operation. The callers of a handoff use two servers in turn.
+func work(ctx context.Context, drivers []driver, feature string, size int, d time.Duration) error {
+	shared := newName()
+	var operations []func(context.Context) error
+	for i := range size {
+		operations = append(operations, drivers[i%len(drivers)].operation(feature, shared))
+	}
+	if operations[0] == nil {
+		return say("-")
+	}
+	once := func(ctx context.Context, i int) error { return operations[i](ctx) }
+	if err := errors.Join(together(ctx, size, once), say("ready")); err != nil {
+		return err
+	}
+	input := bufio.NewReader(os.Stdin)
+	if _, err := input.ReadString('\n'); err != nil {
+		return err
+	}
+	before := childrenCPU()
+	count, _, err := repeat(ctx, size, d, once)
+	if err != nil {
+		return err
+	}
+	err = say(fmt.Sprint(count, (childrenCPU() - before).Seconds()))
+	_, _ = io.Copy(io.Discard, input) // The parent reads the CPU time first.
+	return err
+}
+
+// idle keeps leases, waiters or watches until the end of its input. It fails if a lease was lost.
+func (d driver) idle(ctx context.Context, title, feature string, size int) error {
+	// The callers of one etcd session share a key, so they do not wait for each other.
+	lacks := map[string]bool{"watch": d.watch == nil, "wait": title == "etcd"}[feature]
+	isTooLarge := d.isCommand && size > maxCommands
+	if lacks || isTooLarge {
+		return say("-")
+	}
+	var leases []held
+	name := newName()
+	for range map[string]int{"hold": size, "wait": 1}[feature] {
+		name = newName()
+		h, err := d.lock(ctx, name)
+		if err != nil {
+			return err
+		}
+		if h.renew != nil {
+			go h.keep(ctx, defaultTTL)
+		}
+		leases = append(leases, h)
+	}
+	waiting, stop := context.WithCancel(ctx)
+	defer stop()
+	for i := 0; i < size && feature != "hold"; i++ {
+		if feature == "wait" {
+			go func() { _, _ = d.lock(waiting, name) }()
+		} else {
+			go d.watch(waiting, newName())
+		}
+		time.Sleep(3 * time.Millisecond)
+	}
+	err := say("ready")
+	_, _ = io.Copy(io.Discard, os.Stdin) // The end of the input is the only message.
+	stop()
+	for _, h := range leases {
+		err = errors.Join(err, h.unlock())
+	}
+	return err
+}
+
+func say(line string) error {
+	_, err := fmt.Fprintln(os.Stdout, line)
+	return err
+}
+
+// childrenCPU returns the CPU time of the commands that have exited.
+func childrenCPU() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_CHILDREN, &usage) // The arguments are valid.
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
