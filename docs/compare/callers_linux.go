@@ -134,7 +134,7 @@ func measureCallers(ctx context.Context, columns []column, o options, t *table) 
 // measure starts a worker, which prepares the cell and prints "ready", or "-" if it lacks the feature. After
 // a line of input, a busy worker works for d, and prints the number of its operations.
 func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience+idleWindow*d)
+	ctx, cancel := context.WithTimeout(ctx, 3*patience+d)
 	defer cancel()
 	line := append(slices.Clone(col.line), c.feature, strconv.Itoa(c.size), fmt.Sprint(d.Seconds()))
 	p, err := startProcess(ctx, line...)
@@ -152,7 +152,7 @@ func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table
 	pids := append(processTree(p.cmd.Process.Pid), col.servers.pids...)
 	before, began := preciseCPU(pids), time.Now()
 	if isIdle {
-		err = sleep(ctx, idleWindow*d)
+		err = sleep(ctx, defaultTTL/renewalsPerTTL) // This covers one renewal of each lease, in every interface.
 		load := (preciseCPU(pids) - before) / time.Since(began).Seconds()
 		t.add(callersSetting, col.title, figure{c.label, load, showPercent})
 		return errors.Join(err, p.wait())

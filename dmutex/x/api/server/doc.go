@@ -20,7 +20,8 @@
 //
 // GET and PUT /v1/locks/{name}/value read and write the value of a lock (value.go).
 // POST /v1/locks/{name}/begin, /finish and /forget, and GET /v1/jobs, serve "dmutex lock --once"
-// and "dmutex jobs" (job.go). Every write needs a lease, and storage.go keeps the calls of a lease
+// and "dmutex jobs" (job.go and
+// jobcall.go). Every write needs a lease, and storage.go keeps the calls of a lease
 // in the order in which their caller made them.
 //
 // A holder can pass the value secret of its lease to other processes, such as the command of
