@@ -138,7 +138,10 @@ func (d driver) operation(feature, shared string) func(context.Context) error {
 		free = func(ctx context.Context, name string) error { return pair(ctx, d.lock, name, nil) }
 	}
 	call := map[string]func(context.Context, string) error{
-		"free": free, "handoff": free, "update": d.update, "job": d.job,
+		"free":    free,
+		"handoff": free,
+		"update":  d.update,
+		"job":     d.job,
 	}[feature]
 	own := newName()
 	if call == nil {
