@@ -39,18 +39,26 @@ type cell struct {
 
 func busyCells() []cell {
 	return []cell{
-		{"a free lock", "free", 1}, {"a free lock, 16 callers", "free", 16},
-		{"a handoff, 2 callers", "handoff", 2}, {"a handoff, 16 callers", "handoff", 16},
-		{"an update", "update", 1}, {"an update, 16 callers", "update", 16},
-		{"a job", "job", 1}, {"a job, 16 callers", "job", 16},
+		{"a free lock", "free", 1},
+		{"a free lock, 16 callers", "free", 16},
+		{"a handoff, 2 callers", "handoff", 2},
+		{"a handoff, 16 callers", "handoff", 16},
+		{"an update", "update", 1},
+		{"an update, 16 callers", "update", 16},
+		{"a job", "job", 1},
+		{"a job, 16 callers", "job", 16},
 	}
 }
 
 func idleCells() []cell {
 	return []cell{
-		{"100 idle leases", "hold", 100}, {"300 idle leases", "hold", 300}, {"3,000 idle leases", "hold", 3000},
-		{"30 idle waiters", "wait", 30}, {"300 idle waiters", "wait", 300},
-		{"20 idle watches", "watch", 20}, {"200 idle watches", "watch", 200},
+		{"100 idle leases", "hold", 100},
+		{"300 idle leases", "hold", 300},
+		{"3,000 idle leases", "hold", 3000},
+		{"30 idle waiters", "wait", 30},
+		{"300 idle waiters", "wait", 300},
+		{"20 idle watches", "watch", 20},
+		{"200 idle watches", "watch", 200},
 	}
 }
 

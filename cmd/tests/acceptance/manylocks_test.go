@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 )
 
 const (
@@ -103,6 +105,28 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 		h.wantHeld(collectGarbage, maxLocks) // The runtime starts one at least every two minutes.
 		h.awaitGrants(c, victims...)
 	}
+}
+
+// One process holds all leases that an agent allows, with the default TTL.
+func TestManyLocksSurviveARestartOfTheirAgent(t *testing.T) {
+	stall.Try(t, func(t testing.TB) {
+		c := startCluster(t, fleet.Config{Members: fleet.Names(3), TTL: proxy.DefaultLeaseTTL})
+		locks, err := dmutex.Connect(dmutex.Remote{Addr: c.API("n1")})
+		c.must(err)
+		leases := make(dmutex.Leases, maxLocks)
+		for i := range leases {
+			leases[i], err = locks.Mutex(fmt.Sprint(i)).Lock(t.Context())
+			c.must(err)
+		}
+		c.must(c.Shutdown(t.Context(), "n1"))
+		c.must(c.Start(t.Context(), "n1"))
+		time.Sleep(proxy.DefaultLeaseTTL)
+		files, err := os.ReadDir("/proc/self/fd")
+		expect(t, err == nil && len(files) < 100, "the process has %d open files (error: %v)", len(files), err)
+		lost := slices.DeleteFunc(leases, func(l *dmutex.Lease) bool { return l.Unlock() == nil })
+		expect(stall.Timing(t), len(lost) == 0, "%d of %d leases are lost", len(lost), maxLocks)
+		c.must(locks.Close(t.Context()))
+	})
 }
 
 func TestManyLocksWithASlowMember(t *testing.T) {

@@ -57,6 +57,13 @@ var cases = []faultCase{
 		r.expectHeldFor(6 * time.Second)
 	}},
 	{3, "the members' TTL, and a shorter one", 1, ownTTL},
+	{3, "one call for several leases", 1, sharedRenewal},
+	{4, "one renewal of several leases hangs", 1, func(r *trial) {
+		r.holdSeveral()
+		r.inject("renew", r.pass, hang, r.pass)
+		r.expectHeldFor(3 * time.Second)
+		r.expect("check-others", "ok")
+	}},
 	{4, "one renewal hangs under a long TTL", 1, hangUnderLongTTL},
 	{4, "failed renewals", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
@@ -85,6 +92,12 @@ var cases = []faultCase{
 	{5, "a dead agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, disconnect, keepBusy) }},
 	{5, "a silent agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, hang, keepBusy) }},
 	{5, "a forced unlock", 1, forcedUnlock},
+	{5, "a forced unlock of one among several leases", 1, func(r *trial) {
+		r.expect("others 5", "ok")
+		forcedUnlock(r)
+		r.expect("check-others", "ok")
+	}},
+	{5, "a crashed agent", 1, crashedAgent},
 	{5, "a request to step down and a paused caller", 1, func(r *trial) { notifiedOfStepDown(r, pauseBriefly) }},
 	{5, "a request to step down and a busy caller", 1, func(r *trial) { notifiedOfStepDown(r, keepBusy) }},
 	{6, "a paused client", 1, func(r *trial) { pausedClient(r, "check") }},
@@ -101,7 +114,7 @@ var cases = []faultCase{
 		r.must(rival.Unlock(r.t.Context()))
 		r.expect("lock 60", "ok")
 	}},
-	{8, "a canceled wait", 1, canceledWait},
+	{8, "a canceled wait", 1, func(r *trial) { canceledWait(r, "lock 60") }},
 	{9, "a lost response to release", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("release", r.loseResponse, r.pass)
@@ -137,6 +150,17 @@ var cases = []faultCase{
 		})
 		r.expect("job", "lost")
 	}},
+	{10, "a job whose grant is lost", 1, func(r *trial) {
+		r.inject("acquire", r.loseResponse, r.pass)
+		r.expect("job", "ok")
+		r.expect("job", "skipped")
+		r.expectRuns(1)
+	}},
+	{10, "a job that is canceled before its start", 1, func(r *trial) {
+		canceledWait(r, "job")
+		r.expectRuns(0)
+	}},
+	{10, "a job that waits", 1, waitingJob},
 	{11, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
 	{11, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
 	{11, "a stopping agent", 2, func(r *trial) { failover(r, r.reply(503, closed)) }},
@@ -408,14 +432,14 @@ func pausedClient(r *trial, command string) {
 }
 
 // canceledWait cancels a wait whose response, the grant, is still on its way.
-func canceledWait(r *trial) {
+func canceledWait(r *trial, command string) {
 	granted := make(chan struct{})
 	r.inject("acquire", func(c *call) {
 		r.forward(c)
 		close(granted)
 		hang(c)
 	}, hang)
-	r.send("lock 60")
+	r.send(command)
 	<-granted
 	r.must(r.driver.Signal(os.Interrupt))
 	if got := r.answer(); got != "canceled" {

@@ -13,9 +13,11 @@
 //	step-down      waits until the holder is asked to step down, and then checks the lease
 //	set TEXT       writes the value of the lock
 //	release        releases the lock
+//	others N       acquires N further locks, whose names are the numbers from 1, and keeps them
+//	check-others   checks their leases
 //	job [failed]   runs a job once ever, without holding the lock before; its own failure is ok
 //	busy COMMAND   performs the command while a thread blocks all others, for 0.4 s at a time
 //
-// It answers each command with one line: ok, busy, canceled, lost, or "error: MESSAGE". The message
-// about a slow link contains "slow".
+// It answers each command with one line: ok, busy, canceled, lost, skipped, or "error: MESSAGE". The
+// message about a slow link contains "slow".
 package conformance

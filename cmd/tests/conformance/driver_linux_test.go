@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -41,6 +42,7 @@ func drive(name string) {
 	defer stop()
 	locks, _ := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")}) // The address is valid.
 	var lease *dmutex.Lease
+	var others dmutex.Leases
 	var ttl time.Duration
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var err error
@@ -61,6 +63,10 @@ func drive(name string) {
 				lock = (*dmutex.Mutex).TryLock
 			}
 			lease, err = lock(locks.Mutex(name, dmutex.WithMaxWait(wait), dmutex.WithTTL(ttl)), ctx)
+		case "others":
+			others, err = lockOthers(ctx, locks, argument)
+		case "check-others":
+			err = context.Cause(others.Context())
 		case "step-down":
 			<-lease.StepDownRequested()
 			err = context.Cause(lease.Context())
@@ -79,13 +85,26 @@ func drive(name string) {
 	}
 }
 
+func lockOthers(ctx context.Context, locks *dmutex.Locker, count string) (dmutex.Leases, error) {
+	var mutexes []*dmutex.Mutex
+	for n, _ := strconv.Atoi(count); n > 0; n-- {
+		mutexes = append(mutexes, locks.Mutex(strconv.Itoa(n)))
+	}
+	return dmutex.LockAll(ctx, mutexes...)
+}
+
+var errSkipped = errors.New("skipped")
+
 // runJob runs a job, and returns any error other than the job's own failure.
 func runJob(ctx context.Context, m *dmutex.Mutex, fails bool) error {
 	var failure error
 	if fails {
 		failure = errors.New("broken")
 	}
-	_, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error { return failure })
+	ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error { return failure })
+	if err == nil && !ran {
+		return errSkipped
+	}
 	if errors.Is(err, failure) {
 		return nil
 	}
@@ -107,6 +126,8 @@ func answerOf(ctx context.Context, err error) string {
 		return "ok"
 	case ctx.Err() != nil:
 		return "canceled"
+	case errors.Is(err, errSkipped):
+		return "skipped"
 	case errors.Is(err, dmutex.ErrBusy):
 		return "busy"
 	case errors.Is(err, dmutex.ErrLost):

@@ -11,6 +11,7 @@ import dmutex
 signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
 ttl = None
 lock = dmutex.lock(sys.argv[1])
+others: list[dmutex.Lease] = []
 
 
 def while_busy(command: str) -> str:
@@ -45,7 +46,12 @@ def perform(command: str, argument: str) -> str:
     elif command == "job":
         with contextlib.suppress(ZeroDivisionError):
             job = (lambda _: 1 / 0) if argument == "failed" else id
-            dmutex.once(sys.argv[1], "ever", job, ttl=ttl)
+            return "ok" if dmutex.once(sys.argv[1], "ever", job, ttl=ttl) else "skipped"
+    elif command == "others":
+        others.extend(dmutex.lock(str(n + 1)).__enter__() for n in range(int(argument)))
+    elif command == "check-others":
+        for lease in others:
+            lease.check()
     elif command == "step-down":
         lock.lease.step_down.wait()
         lock.lease.check()

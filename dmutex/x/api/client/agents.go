@@ -114,6 +114,12 @@ func (l *agentList) isLocal(a agent) bool {
 	return l.own[a.ip]
 }
 
+// isOnlyLocal reports whether there is one agent, and it is on this host.
+func (l *agentList) isOnlyLocal() bool {
+	all := l.known()
+	return len(all) == 1 && all[0].ip.IsValid() && l.isThisHost(all[0].ip)
+}
+
 func (l *agentList) isThisHost(ip netip.Addr) bool {
 	return ip.IsLoopback() || ip.IsUnspecified() || l.isOwnIP(ip)
 }

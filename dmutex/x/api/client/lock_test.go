@@ -40,6 +40,18 @@ func TestLockWaitsInTheQueue(t *testing.T) {
 			5050 A x/acquire ...s1,poll_ms:2000} -> after 999 lease valid_ms:2000
 			6049 A x/release {secret:L} -> ok
 			6049 = <nil>`},
+		{"a quiet waiter polls longer behind a holder", one, lock(Options{Quiet: true}), `
+			0 A x/acquire ...poll_ms:2000} -> after 2000 waiting holder:"n1",holds:true
+			2000 OnWaiting n1
+			2000 A x/acquire ...poll_ms:15000} -> after 15000 waiting holder:"n1"
+			17000 OnWaiting n1
+			17000 A x/acquire ...poll_ms:2000} -> busy
+			17000 = busy ErrBusy`},
+		{"but not if it could turn to another agent", two, lock(Options{Quiet: true}), `
+			0 A x/acquire ...poll_ms:2000} -> after 2000 waiting holder:"n1",holds:true
+			2000 OnWaiting n1
+			2000 A x/acquire ...poll_ms:2000} -> busy
+			2000 = busy ErrBusy`},
 		{"a wait does not shorten the outage that a new lease survives", one, lock(Options{}), `
 			0 A x/acquire ...s1,poll_ms:2000} -> after 376 lease valid_ms:10500,ttl_ms:15000
 			376 A x/acquire ...s1,poll_ms:2000} -> after 376 lease valid_ms:10500,ttl_ms:15000

@@ -227,3 +227,13 @@ func TestPollWaitsWhileTheJobBegins(t *testing.T) {
 		c.finish(j.want("200", `"secret":"a-0123456789abcdef","wait_ms":9000,"poll_ms":2000,"until_queued":true,`), status.JobSucceeded)
 	})
 }
+
+func TestJobKeepsThePromiseOfItsGrant(t *testing.T) {
+	withJobs(t, func(_ *testing.T, c *cluster) {
+		holder := c.hold("n02", "x")
+		time.AfterFunc(testTTL, func() { _ = holder.Unlock() })
+		c.jobRun("a", "").pollUntilDecided()
+		synctest.Sleep(2 * testTTL) // The agent checks the promises as the lease expires.
+		c.wantRuns(1, "after the grant")
+	})
+}

@@ -1,0 +1,48 @@
+//go:build slow
+
+package server
+
+import (
+	"os/exec"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/srcedit"
+)
+
+// Each mutant is a plausible mistake in shared renewals or in the jobs of an agent.
+func TestChecksCatchMutants(t *testing.T) {
+	const server, client = "dmutex/x/api/server/", "dmutex/x/api/client/"
+	for _, m := range []struct{ name, file, right, wrong, test, finding string }{
+		{
+			"a lease is shortened after its promise", server + "leasecalls.go",
+			"response.Warning = l.job.warning", "l.shorten(l.pace() / 8)",
+			"TestJobKeepsThePromiseOfItsGrant", "before the deadline",
+		},
+		{
+			"a response covers a lease that it has not renewed", server + "renewall.go",
+			"l.renew(from, key.Secret); err != nil", "l.renew(from, key.Secret); err != nil && l.held == nil",
+			"TestRenewalCoversNoLease", "the secret of a request got",
+		},
+		{
+			"a renewal repeats the acquire call", client + "renew.go",
+			`lockPath(first.name)+"/watch"`, `lockPath(first.name)+"/acquire"`,
+			"TestOneCallRenewsAllLeases", "/acquire",
+		},
+		{
+			"a job begins for a caller that is frozen", server + "jobcall.go",
+			"l.calls > 0 && isRecent", "l.calls > 0 || isRecent",
+			"TestNoAttemptIsSpent", "want 0 runs",
+		},
+	} {
+		t.Run(m.name, func(t *testing.T) {
+			overlay := srcedit.Overlay(t, srcedit.Edit{File: m.file, Old: m.right, New: m.wrong})
+			pkg := path.Join("../../../..", path.Dir(m.file))
+			output, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", m.test, pkg).CombinedOutput()
+			if !strings.Contains(string(output), "--- FAIL") || !strings.Contains(string(output), m.finding) {
+				t.Errorf("%s has not caught the mutant:\n%s", m.test, output)
+			}
+		})
+	}
+}
