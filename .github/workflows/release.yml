@@ -28,6 +28,9 @@ jobs:
           go-version: 1.27.x
           check-latest: true
           cache: false # A release uses nothing that another run has built.
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: sudo apt-get update && sudo apt-get install -y python3-build python3-setuptools python3-wheel
       - run: REQUIRE_VULNDB=1 make vuln
       - run: .ci/release "$GITHUB_REF_NAME"

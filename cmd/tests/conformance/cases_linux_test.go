@@ -7,18 +7,12 @@ import (
 	"context"
 	"net/http"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
-	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -43,78 +37,95 @@ type faultCase struct {
 var cases = []faultCase{
 	{1, "a late response", 1, lateResponse},
 	{2, "a grant that arrives after its end", 1, staleGrant},
-	{2, "a slow link that can keep a lease", 1, func(r *trial) {
-		r.inject("", r.slowLink(400*time.Millisecond))
-		r.expect("lock 0", "ok")
-		r.expectHeldFor(3 * time.Second)
-	}},
-	{2, "a link that is too slow for a try", 1, func(r *trial) { tooSlow(r, "lock 0", 1300*time.Millisecond) }},
-	{2, "a link that is too slow for a short wait", 1, func(r *trial) { tooSlow(r, "lock 12", 1300*time.Millisecond) }},
-	{2, "a slow link that recovers during a long wait", 1, slowLinkRecovers},
-	{2, "a link that is slower than the validity", 1, func(r *trial) { tooSlow(r, "lock 0", 2600*time.Millisecond) }},
 	{3, "long work", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.expectHeldFor(6 * time.Second)
 	}},
-	{3, "the members' TTL, and a shorter one", 1, ownTTL},
-	{3, "one call for several leases", 1, sharedRenewal},
-	{4, "one renewal of several leases hangs", 1, func(r *trial) {
+	{3, "a silent agent", 1, func(r *trial) { lossByDeadline(r, hang) }},
+	{3, "a dripping agent", 1, func(r *trial) { lossByDeadline(r, drip) }},
+	{3, "a dead agent", 1, func(r *trial) { lossByDeadline(r, disconnect) }},
+	{3, "a partitioned agent", 1, func(r *trial) { lossByDeadline(r, r.reply(200, `{"valid_ms":0}`)) }},
+	{3, "a dead agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBriefly) }},
+	{3, "a silent agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBriefly) }},
+	{3, "a dead agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBeyondDeadline) }},
+	{3, "a silent agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBeyondDeadline) }},
+	{3, "a dead agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, disconnect, keepBusy) }},
+	{3, "a silent agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, hang, keepBusy) }},
+	{3, "a forced unlock", 1, forcedUnlock},
+	{3, "a forced unlock of one among several leases", 1, func(r *trial) {
+		r.expect("others 5", "ok")
+		forcedUnlock(r)
+		r.expect("check-others", "ok")
+	}},
+	{3, "a crashed agent", 1, crashedAgent},
+	{4, "a paused client", 1, func(r *trial) { pausedClient(r, "check") }},
+	{4, "a paused leader", 1, func(r *trial) { pausedClient(r, "leading") }},
+	{5, "a loss that only release reveals", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.inject("renew", r.reply(200, `{"valid_ms":2000}`))
+		r.force()
+		r.expect("release", "lost")
+	}},
+	{6, "a proxy, an odd name and unknown fields", 1, func(r *trial) { // Every trial has all three.
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(100 * time.Millisecond)
+	}},
+	{6, "a proxy that decodes the name", 1, func(r *trial) {
+		r.inject("acquire", func(c *call) {
+			code, body := r.forward(c)
+			r.respond(c, code, regexp.MustCompile(`"lock":"[^"]*"`).ReplaceAll(body, []byte(`"lock":"other"`)))
+		})
+		r.expectError("lock 0", "proxy")
+	}},
+	{7, "a delayed write", 1, delayedWrite},
+	{7, "a result that gets no response", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, hang) }},
+	{7, "a success that is refused", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, r.passingFaults()...) }},
+	{7, "a failure that is refused", 1, func(r *trial) { recordsResult(r, status.JobFailed, r.passingFaults()...) }},
+	{7, "a result that outlasts its lease", 1, func(r *trial) {
+		r.inject("finish", func(c *call) {
+			r.inject("", disconnect)
+			disconnect(c)
+		})
+		r.expect("job", "lost")
+	}},
+	{7, "a job whose grant is lost", 1, func(r *trial) {
+		r.inject("acquire", r.loseResponse, r.pass)
+		r.expect("job", "ok")
+		r.expect("job", "skipped")
+		r.expectRuns(1)
+	}},
+	{7, "a job that is canceled before its start", 1, func(r *trial) {
+		canceledWait(r, "job")
+		r.expectRuns(0)
+	}},
+	{7, "a job that waits", 1, waitingJob},
+	{8, "the members' TTL, and a shorter one", 1, ownTTL},
+	{8, "one call for several leases", 1, sharedRenewal},
+	{8, "a request to step down and a paused caller", 1, func(r *trial) { notifiedOfStepDown(r, pauseBriefly) }},
+	{8, "a request to step down and a busy caller", 1, func(r *trial) { notifiedOfStepDown(r, keepBusy) }},
+	{9, "one renewal of several leases hangs", 1, func(r *trial) {
 		r.holdSeveral()
 		r.inject("renew", r.pass, hang, r.pass)
 		r.expectHeldFor(3 * time.Second)
 		r.expect("check-others", "ok")
 	}},
-	{4, "one renewal hangs under a long TTL", 1, hangUnderLongTTL},
-	{4, "failed renewals", 1, func(r *trial) {
+	{9, "one renewal hangs under a long TTL", 1, hangUnderLongTTL},
+	{9, "failed renewals", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("renew", r.loseResponse, r.reply(503, closed), r.reply(502, "Bad Gateway"), r.reply(200, `{"valid_`), r.pass)
 		r.expectHeldFor(3 * time.Second)
 	}},
-	{4, "one renewal hangs", 1, func(r *trial) {
+	{9, "one renewal hangs", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("renew", r.pass, hang, r.pass)
 		r.expectHeldFor(3 * time.Second)
 	}},
-	{4, "a clean restart", 1, func(r *trial) {
+	{9, "a clean restart", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.must(r.agents.Shutdown(r.t.Context(), "n1"))
 		r.must(r.agents.Start(r.t.Context(), "n1"))
 		r.expectHeldFor(3 * time.Second)
 	}},
-	{5, "a silent agent", 1, func(r *trial) { lossByDeadline(r, hang) }},
-	{5, "a dripping agent", 1, func(r *trial) { lossByDeadline(r, drip) }},
-	{5, "a dead agent", 1, func(r *trial) { lossByDeadline(r, disconnect) }},
-	{5, "a partitioned agent", 1, func(r *trial) { lossByDeadline(r, r.reply(200, `{"valid_ms":0}`)) }},
-	{5, "a dead agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBriefly) }},
-	{5, "a silent agent and a pause before the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBriefly) }},
-	{5, "a dead agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, disconnect, pauseBeyondDeadline) }},
-	{5, "a silent agent and a pause beyond the deadline", 1, func(r *trial) { notifiedOfLoss(r, hang, pauseBeyondDeadline) }},
-	{5, "a dead agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, disconnect, keepBusy) }},
-	{5, "a silent agent and a busy caller", 1, func(r *trial) { notifiedOfLoss(r, hang, keepBusy) }},
-	{5, "a forced unlock", 1, forcedUnlock},
-	{5, "a forced unlock of one among several leases", 1, func(r *trial) {
-		r.expect("others 5", "ok")
-		forcedUnlock(r)
-		r.expect("check-others", "ok")
-	}},
-	{5, "a crashed agent", 1, crashedAgent},
-	{5, "a request to step down and a paused caller", 1, func(r *trial) { notifiedOfStepDown(r, pauseBriefly) }},
-	{5, "a request to step down and a busy caller", 1, func(r *trial) { notifiedOfStepDown(r, keepBusy) }},
-	{6, "a paused client", 1, func(r *trial) { pausedClient(r, "check") }},
-	{6, "a paused leader", 1, func(r *trial) { pausedClient(r, "leading") }},
-	{7, "a lost grant", 2, func(r *trial) {
-		r.inject("acquire", r.loseResponse, r.pass)
-		r.expect("lock 0", "ok")
-		r.expectOneAgent("acquire")
-	}},
-	{7, "a wait that outlasts a poll", 1, func(r *trial) {
-		rival := r.takeOver()
-		r.expect("lock 0", "busy")
-		r.expect("lock 2.5", "busy")
-		r.must(rival.Unlock(r.t.Context()))
-		r.expect("lock 60", "ok")
-	}},
-	{8, "a canceled wait", 1, func(r *trial) { canceledWait(r, "lock 60") }},
 	{9, "a lost response to release", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
 		r.inject("release", r.loseResponse, r.pass)
@@ -133,96 +144,32 @@ var cases = []faultCase{
 			r.t.Errorf("the client made %d release calls, want it to wait for the first", calls)
 		}
 	}},
-	{9, "a loss that only release reveals", 1, func(r *trial) {
-		r.expect("lock 0", "ok")
-		r.inject("renew", r.reply(200, `{"valid_ms":2000}`))
-		r.force()
-		r.expect("release", "lost")
-	}},
-	{10, "a delayed write", 1, delayedWrite},
-	{10, "a result that gets no response", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, hang) }},
-	{10, "a success that is refused", 1, func(r *trial) { recordsResult(r, status.JobSucceeded, r.passingFaults()...) }},
-	{10, "a failure that is refused", 1, func(r *trial) { recordsResult(r, status.JobFailed, r.passingFaults()...) }},
-	{10, "a result that outlasts its lease", 1, func(r *trial) {
-		r.inject("finish", func(c *call) {
-			r.inject("", disconnect)
-			disconnect(c)
-		})
-		r.expect("job", "lost")
-	}},
-	{10, "a job whose grant is lost", 1, func(r *trial) {
+	{10, "a lost grant", 2, func(r *trial) {
 		r.inject("acquire", r.loseResponse, r.pass)
-		r.expect("job", "ok")
-		r.expect("job", "skipped")
-		r.expectRuns(1)
-	}},
-	{10, "a job that is canceled before its start", 1, func(r *trial) {
-		canceledWait(r, "job")
-		r.expectRuns(0)
-	}},
-	{10, "a job that waits", 1, waitingJob},
-	{11, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
-	{11, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
-	{11, "a stopping agent", 2, func(r *trial) { failover(r, r.reply(503, closed)) }},
-	{11, "an agent without a quorum", 2, func(r *trial) { failover(r, r.reply(202, noQuorum)) }},
-	{12, "a proxy, an odd name and unknown fields", 1, func(r *trial) { // Every trial has all three.
 		r.expect("lock 0", "ok")
-		r.expectHeldFor(100 * time.Millisecond)
+		r.expectOneAgent("acquire")
 	}},
-}
-
-func TestEachRuleHasACase(t *testing.T) {
-	page, err := os.ReadFile(root + "/docs/programs/CLIENTS.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var listed, tested []string
-	for _, match := range regexp.MustCompile(`(?m)^(\d+)\. `).FindAllStringSubmatch(string(page), -1) {
-		listed = append(listed, match[1])
-	}
-	for _, c := range cases {
-		tested = append(tested, strconv.Itoa(c.rule))
-	}
-	if tested = slices.Compact(tested); !slices.Equal(listed, tested) {
-		t.Errorf("CLIENTS.md has the rules %v, but the cases cover %v", listed, tested)
-	}
-}
-
-func TestGo(t *testing.T) {
-	t.Parallel()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	runCases(t, self)
-}
-
-func TestPython(t *testing.T) {
-	t.Parallel()
-	if err := exec.Command("python3", "-c", "import sys; assert sys.version_info >= (3, 9)").Run(); err != nil {
-		t.Skipf("the Python package is not tested, because it needs python3 of version 3.9 or later: %v", err)
-	}
-	runCases(t, "python3", root+"/dmutex/contrib/python/tests/driver.py")
-}
-
-// runCases runs more cases at a time than t.Parallel would, because they mostly wait.
-func runCases(t *testing.T, driver ...string) {
-	t.Helper()
-	var all sync.WaitGroup
-	running := make(chan struct{}, 8)
-	for _, c := range cases {
-		running <- struct{}{}
-		all.Go(func() {
-			defer func() { <-running }()
-			t.Run(strconv.Itoa(c.rule)+" "+c.name, func(t *testing.T) {
-				stall.Try(t, func(t testing.TB) {
-					agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
-					c.run(newTrial(t, agents, driver, c.agents))
-				})
-			})
-		})
-	}
-	all.Wait()
+	{10, "a wait that outlasts a poll", 1, func(r *trial) {
+		rival := r.takeOver()
+		r.expect("lock 0", "busy")
+		r.expect("lock 2.5", "busy")
+		r.must(rival.Unlock(r.t.Context()))
+		r.expect("lock 60", "ok")
+	}},
+	{10, "a canceled wait", 1, func(r *trial) { canceledWait(r, "lock 60") }},
+	{11, "a slow link that can keep a lease", 1, func(r *trial) {
+		r.inject("", r.slowLink(400*time.Millisecond))
+		r.expect("lock 0", "ok")
+		r.expectHeldFor(3 * time.Second)
+	}},
+	{11, "a link that is too slow for a try", 1, func(r *trial) { tooSlow(r, "lock 0", 1300*time.Millisecond) }},
+	{11, "a link that is too slow for a short wait", 1, func(r *trial) { tooSlow(r, "lock 12", 1300*time.Millisecond) }},
+	{11, "a slow link that recovers during a long wait", 1, slowLinkRecovers},
+	{11, "a link that is slower than the validity", 1, func(r *trial) { tooSlow(r, "lock 0", 2600*time.Millisecond) }},
+	{12, "a silent agent", 2, func(r *trial) { failover(r, hang) }},
+	{12, "a dead agent", 2, func(r *trial) { failover(r, disconnect) }},
+	{12, "a stopping agent", 2, func(r *trial) { failover(r, r.reply(503, closed)) }},
+	{12, "an agent without a quorum", 2, func(r *trial) { failover(r, r.reply(202, noQuorum)) }},
 }
 
 // lateResponse delays the last response, so a deadline that counts from its arrival is too late.
@@ -262,10 +209,7 @@ func staleGrant(r *trial) {
 // tooSlow checks that a client releases a lock that it cannot keep, and names the reason.
 func tooSlow(r *trial, command string, roundTrip time.Duration) {
 	r.inject("", r.slowLink(roundTrip))
-	r.send(command)
-	if got := r.answer(); !strings.HasPrefix(got, "error:") || !strings.Contains(got, "slow") {
-		stall.Timing(r.t).Fatalf("%s: the client answers %q", command, got)
-	}
+	r.expectError(command, "slow")
 	poll.Until(r.t, patience, "the client releases the lock", func() bool { return len(r.seen("release")) > 0 })
 	r.takeOver()
 }
@@ -299,7 +243,7 @@ func ownTTL(r *trial) {
 
 // hangUnderLongTTL checks that a long TTL slows down neither the renewals nor their retries.
 func hangUnderLongTTL(r *trial) {
-	long := r.reply(200, `{"secret":"s","id":"i","ttl_ms":60000,"valid_ms":44000}`)
+	long := r.reply(200, `{"secret":"s","id":"i","ttl_ms":60000,"valid_ms":44000,"extension_ms":0}`)
 	r.inject("", long, long, long, long, hang, long)
 	r.expect("lock 0", "ok")
 	poll.Until(r.t, patience, "the client renews", func() bool { return len(r.seen("renew")) >= 5 })

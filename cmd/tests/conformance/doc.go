@@ -19,5 +19,7 @@
 //	busy COMMAND   performs the command while a thread blocks all others, for 0.4 s at a time
 //
 // It answers each command with one line: ok, busy, canceled, lost, skipped, or "error: MESSAGE". The
-// message about a slow link contains "slow".
+// message about a slow link contains "slow", and the one about a changed name contains "proxy".
+//
+// The flag -driver names the command line of a further driver, which the test TestDriver runs.
 package conformance

@@ -48,6 +48,15 @@ type call struct {
 	arrived time.Time
 }
 
+// leases returns the leases of a call of POST /v1/renew, or nil for another call.
+func (c *call) leases() []wire.LeaseKey {
+	var request wire.RenewAllRequest
+	_ = json.Unmarshal(c.body, &request)
+	return request.Leases
+}
+
+func isUnderTest(key wire.LeaseKey) bool { return key.Lock == name }
+
 // fault handles a call in place of the agent.
 type fault func(*call)
 
@@ -80,10 +89,12 @@ func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *
 		addresses = append(addresses, proxy.Listener.Addr().String())
 	}
 	cmd := exec.Command(driver[0], append(slices.Clone(driver[1:]), name)...)
-	cmd.Env = []string{
-		driverVariable + "=1", "DMUTEX_API=" + strings.Join(addresses, ","), "http_proxy=http://127.0.0.1:1",
-		"PYTHONPATH=" + root + "/dmutex/contrib/python/src", "PYTHONUTF8=1", "PATH=" + os.Getenv("PATH"),
-	}
+	cmd.Dir = root
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "DMUTEX_") || strings.HasPrefix(strings.ToLower(v), "no_proxy=")
+	})
+	cmd.Env = append(cmd.Env, driverVariable+"=1", "DMUTEX_API="+strings.Join(addresses, ","),
+		"http_proxy=http://127.0.0.1:1", "NODE_USE_ENV_PROXY=1", "PYTHONPATH=dmutex/contrib/python/src", "PYTHONUTF8=1")
 	var err error
 	r.input, err = cmd.StdinPipe()
 	r.must(err)
@@ -143,7 +154,12 @@ func (r *trial) respond(c *call, code int, body []byte) {
 		disconnect(c)
 	}
 	var lease wire.LeaseResponse
+	var several wire.RenewAllResponse
 	_ = json.Unmarshal(body, &lease)
+	_ = json.Unmarshal(body, &several)
+	if i := slices.IndexFunc(c.leases(), isUnderTest); i >= 0 && i < len(several.Leases) && several.Leases[i].Lease != nil {
+		lease = *several.Leases[i].Lease
+	}
 	r.mu.Lock()
 	if deadline := c.arrived.Add(time.Duration(lease.ValidMS) * time.Millisecond); lease.ValidMS > 0 && deadline.After(r.promised) {
 		r.promised = deadline
@@ -178,9 +194,15 @@ func (r *trial) slowLink(roundTrip time.Duration) fault {
 	}
 }
 
-// reply returns a fault that responds without asking the agent.
+// reply returns a fault that responds without asking the agent. A client may renew one lease with either call.
 func (r *trial) reply(code int, body string) fault {
-	return func(c *call) { r.respond(c, code, []byte(body)) }
+	return func(c *call) {
+		if code == http.StatusOK && c.leases() != nil {
+			r.respond(c, code, []byte(`{"leases":[{"lease":`+body+`}]}`))
+			return
+		}
+		r.respond(c, code, []byte(body))
+	}
 }
 
 func disconnect(*call) { panic(http.ErrAbortHandler) }
@@ -260,6 +282,15 @@ func (r *trial) expect(command, want string) {
 	}
 	if got != want {
 		reporter.Fatalf("%s: the client answers %q, want %q", command, got, want)
+	}
+}
+
+// expectError sends a command, whose error must contain a word.
+func (r *trial) expectError(command, word string) {
+	r.t.Helper()
+	r.send(command)
+	if got := r.answer(); !strings.HasPrefix(got, "error:") || !strings.Contains(got, word) {
+		stall.Timing(r.t).Fatalf("%s: the client answers %q, want an error with %q", command, got, word)
 	}
 }
 

@@ -3,7 +3,6 @@
 package conformance
 
 import (
-	"bytes"
 	"encoding/json"
 	"time"
 
@@ -19,7 +18,7 @@ func (r *trial) holdSeveral() {
 	r.expect("lock 0", "ok")
 	poll.Until(r.t, patience, "one call renews all six leases", func() bool {
 		calls := r.seen("renew")
-		return len(calls) > 0 && bytes.Count(calls[len(calls)-1].body, []byte(`"secret"`)) == 6
+		return len(calls) > 0 && len(calls[len(calls)-1].leases()) == 6
 	})
 }
 

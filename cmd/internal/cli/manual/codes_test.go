@@ -78,7 +78,7 @@ func codesReference(t *testing.T) string {
 	p.add("# Codes of errors and problems")
 	p.add("Programs and alerts should compare codes. The wording of messages may change, and later versions may add codes.")
 	p.add("## Errors")
-	p.add("An error is a call that has failed. Its code is `Error.Code` in Go, `LockError.code` in Python, and `code` over HTTP.")
+	p.add("An error is a call that has failed. Its code is `Error.Code` in Go, `LockError.code` in Python and Node.js, and `code` over HTTP.")
 	var rows [][]string
 	for _, c := range errorCodes(t) {
 		httpStatus := strings.TrimPrefix(strconv.Itoa(status.Code(c.code).HTTPStatus()), "0")

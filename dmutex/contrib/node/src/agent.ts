@@ -1,0 +1,149 @@
+// Single HTTP calls to one agent. docs/reference/HTTP-REFERENCE.md describes the fields.
+import * as http from "node:http";
+import * as https from "node:https";
+import { isIP } from "node:net";
+import type { Address, Credentials } from "./address.ts";
+import { hasCode, LockError } from "./errors.ts";
+import { checkPath, refusal } from "./socket.ts";
+import { now, STEP } from "./waiting.ts";
+
+/** The body of a response. */
+export type Reply = Record<string, any>;
+
+export interface Call {
+  method?: "GET" | "POST" | "PUT";
+  body?: object;
+  headers?: Record<string, string | number>;
+  /** The limit for the whole response. */
+  timeout: number;
+  signal?: AbortSignal;
+  /** Renewals have connections of their own, which no flood of other calls can take. */
+  isRenewal?: boolean;
+}
+
+export const UPGRADE = "the agent is too old: upgrade the agents before their callers, and roll the callers back first";
+const MAX_RESPONSE_BYTES = 1 << 20;
+
+export const lockPath = (name: string): string => `/v1/locks/${encodeURIComponent(name).replaceAll(".", "%2E")}`;
+
+export function checkName(name: string, reply: Reply): void {
+  if ((reply.lock ?? name) === name) return;
+  throw new LockError("bad_request", `a proxy has changed the lock name ${JSON.stringify(name)} to ` +
+    `${JSON.stringify(reply.lock)}: make it pass the path without decoding it`);
+}
+
+export function errorOf({ code, message = code, reason, warning }: Reply): LockError {
+  if (code === "skipped" && warning) process.emitWarning(warning, "LockWarning");
+  const cure = code === "unauthorized" ? "; set DMUTEX_API_TOKEN_FILE or DMUTEX_API_TOKEN" : "";
+  return new LockError(code, /field "job" is unknown/.test(message) ? UPGRADE : message + cure, { reason });
+}
+
+export class Agent {
+  readonly address: Address;
+  failedAt = -Infinity;
+  respondedAt = -Infinity;
+  #credentials: (reload?: boolean) => Credentials;
+  #pools: http.Agent[];
+  #node = { name: "", since: -Infinity, changes: 0 }; // The node that has last responded at the address.
+
+  constructor(address: Address, credentials: (reload?: boolean) => Credentials) {
+    this.address = address;
+    this.#credentials = credentials;
+    const Base = address.url?.protocol === "https:" ? https.Agent : http.Agent;
+    class Pool extends Base {
+      override createConnection(...args: Parameters<http.Agent["createConnection"]>) {
+        if (!address.url) checkPath(address.text);
+        return super.createConnection(...args);
+      }
+    }
+    // Unlike the global pool, these ignore http_proxy. An idle connection does not keep the process alive.
+    this.#pools = [0, 1].map(() => new Pool({ keepAlive: true, timeout: 4000, maxFreeSockets: 128 }));
+  }
+
+  /** Returns a response with status 200 or 202, and throws any other. Each call may be repeated. */
+  async call(path: string, call: Call): Promise<Reply> {
+    try {
+      return await this.#send(path, call, this.#credentials());
+    } catch (error) {
+      if (!hasCode(error, "unauthorized", "permission_denied", "tls")) throw error;
+      return await this.#send(path, call, this.#credentials(true)); // The files may have been replaced.
+    }
+  }
+
+  otherServer(status: number | undefined): LockError {
+    return this.#explain(new Error(`another server has responded with status ${status}`));
+  }
+
+  async #send(path: string, call: Call, credentials: Credentials): Promise<Reply> {
+    call.signal?.throwIfAborted();
+    const { promise, resolve, reject } = Promise.withResolvers<[http.IncomingMessage, string]>();
+    let request: http.ClientRequest | undefined;
+    const abort = (): void => reject(new Error("no response in time"));
+    const due = now() + call.timeout;
+    // A blocked event loop is not the agent's fault, so the call then gets more time.
+    let timer = setTimeout(() => (now() > due + STEP ? (timer = setTimeout(abort, 1000)) : abort()), call.timeout);
+    call.signal?.addEventListener("abort", abort);
+    try {
+      request = http.request(this.#options(path, call, credentials), (response) => {
+        let text = "";
+        response.setEncoding("utf8").on("error", reject).on("end", () => resolve([response, text]));
+        response.on("data", (part: string) => (text += part).length > MAX_RESPONSE_BYTES && abort());
+      });
+      request.on("error", reject).end(call.body && JSON.stringify(call.body));
+      return this.#parse(...(await promise));
+    } catch (error) {
+      if (error instanceof LockError) throw error;
+      request?.destroy();
+      call.signal?.throwIfAborted();
+      const wasClosed = request?.reusedSocket && ["ECONNRESET", "EPIPE"].includes((error as Reply).code);
+      if (!wasClosed) throw this.#explain(error as Error);
+    } finally {
+      clearTimeout(timer);
+      call.signal?.removeEventListener("abort", abort);
+    }
+    return this.#send(path, call, credentials);
+  }
+
+  #options(path: string, call: Call, { token, ca }: Credentials): https.RequestOptions {
+    const { url, ip, text } = this.address;
+    const headers = { host: url?.host ?? "localhost", ...call.headers, ...(token && { authorization: `Bearer ${token}` }) };
+    const common = { agent: this.#pools[Number(!!call.isRenewal)], method: call.method ?? "POST", headers, path };
+    if (!url) return { ...common, socketPath: text };
+    const { protocol, port, hostname, pathname } = url;
+    const plain = { ...common, protocol, port, host: ip, path: pathname.replace(/\/$/, "") + path };
+    if (protocol === "http:") return plain;
+    // A flooded agent serves a handshake with these protocols before those of other programs.
+    const tls = { ca, rejectUnauthorized: true, ALPNProtocols: ["http/1.1", "dmutex-client"] };
+    return { ...plain, ...tls, servername: isIP(hostname) || hostname.startsWith("[") ? "" : hostname };
+  }
+
+  #parse({ statusCode, headers }: http.IncomingMessage, text: string): Reply {
+    if (text.includes("HTTPS server") && !text.startsWith("{")) {
+      throw new LockError("tls", `the agent at ${this.address.text} requires TLS: write https:// before its address`);
+    }
+    const reply = text.trimStart().startsWith("{") ? JSON.parse(text) : undefined;
+    if (!reply || (statusCode !== 200 && typeof reply.code !== "string")) throw this.otherServer(statusCode);
+    this.respondedAt = now();
+    const { name, since, changes } = this.#node;
+    if (typeof headers["agent-name"] === "string" && headers["agent-name"] !== name) {
+      this.#node = { name: headers["agent-name"], since: now(), changes: now() - since < 60_000 ? changes + 1 : 0 };
+    }
+    if (this.#node.changes >= 3 && now() - this.#node.since < 60_000 && reply.secret) {
+      throw new LockError("bad_request", `${this.address.text} is a load balancer, but a lease must stay with ` +
+        "one agent: list the address of each agent instead, separated by commas");
+    }
+    if (statusCode !== 200 && statusCode !== 202) throw errorOf(reply);
+    return reply;
+  }
+
+  #explain(cause: NodeJS.ErrnoException): LockError {
+    const { text, url } = this.address;
+    if (/CERT|SSL|TLS|SIGNATURE|ISSUER|EPROTO/.test(cause.code ?? "")) {
+      return new LockError("tls", `TLS with the agent at ${text} has failed (${cause.message.trim()}): set ` +
+        "DMUTEX_API_CA_FILE to its CA, or write http:// before its address if it has no certificate", { cause });
+    }
+    const denied = url ? undefined : refusal(text, cause);
+    return denied ?? new LockError("no_agent", `no agent answers at ${text} (${cause.code ?? cause.message}): ` +
+      'start one, for example with "dmutex agent --dev", or set DMUTEX_API to its address', { cause });
+  }
+}

@@ -1,0 +1,87 @@
+// The options of the calls, and their validation. Node.js programs often have no type checker.
+import { inspect } from "node:util";
+
+export interface WaitOptions {
+  /** Cancels the wait. The call then rejects with the signal's reason. */
+  signal?: AbortSignal;
+  /** How many milliseconds to wait for the lock. 0 does not wait, and the default is no limit. */
+  timeout?: number;
+  /** How many milliseconds others wait if this process dies. The default is the members' lease TTL. */
+  ttl?: number;
+  /** Describes the holder to people and to followers. */
+  label?: string;
+}
+
+export interface LockOptions extends WaitOptions {
+  /** Any number of shared callers may hold the lock at a time, or one exclusive caller. */
+  mode?: "exclusive" | "shared";
+  /** Makes the lock a semaphore with this many slots. */
+  limit?: number;
+}
+
+export interface JobOptions extends WaitOptions {
+  /** How many runs one period may have. The default is 3. */
+  attempts?: number;
+  /** The milliseconds before the attempt after a failure. The default is 30,000, and each failure doubles it. */
+  retryDelay?: number;
+}
+
+export interface ClientOptions {
+  /** Agents, separated by commas: the path of a socket, host:port, or a URL. The default is DMUTEX_API. */
+  api?: string;
+  /** The API token. The default is DMUTEX_API_TOKEN. */
+  token?: string;
+  /** A file with the API token. The default is DMUTEX_API_TOKEN_FILE. */
+  tokenFile?: string;
+  /** A file with the CA of the agents, which turns on TLS. The default is DMUTEX_API_CA_FILE. */
+  caFile?: string;
+}
+
+/** A check of a value, and the advice if it fails. */
+export type Rule = [(value: unknown) => boolean, string];
+
+const range = (min: number, max: number) => (v: unknown) => typeof v === "number" && v >= min && v <= max;
+const count = (max: number) => (v: unknown) => Number.isInteger(v) && range(1, max)(v);
+const line = (min: number, max: number): Rule => [
+  (v) => typeof v === "string" && v.isWellFormed() && !/\p{Cc}/u.test(v) && range(min, max)(Buffer.byteLength(v)),
+  `a string of ${min} to ${max} bytes without control characters`,
+];
+const text: Rule = [(v) => typeof v === "string", "a string"];
+const time: Rule = [range(0, Infinity), "0 or more milliseconds"];
+const signal: Rule = [(v) => v instanceof AbortSignal, "an AbortSignal"];
+const lead = { signal, ttl: [range(200, 3_600_000), "200 to 3,600,000 milliseconds"] as Rule, label: line(0, 128) };
+
+export const rules = {
+  name: line(1, 255),
+  period: [line(1, 255)[0], 'a string such as "daily", "15m" or "0 3 * * 1-5"'] as Rule,
+  work: [(v) => typeof v === "function" && !/Generator/.test(v.constructor.name), "a plain or async function"] as Rule,
+  data: [
+    (v) => (typeof v === "string" || v instanceof Uint8Array) && Buffer.byteLength(v) <= 1024,
+    "a string or a Uint8Array of at most 1,024 bytes",
+  ] as Rule,
+  client: { api: text, token: text, tokenFile: text, caFile: text },
+  lock: {
+    ...lead,
+    timeout: time,
+    mode: [(v) => v === "exclusive" || v === "shared", '"exclusive" or "shared"'] as Rule,
+    limit: [count(256), "1 to 256 slots"] as Rule,
+  },
+  job: { ...lead, timeout: time, attempts: [count(2 ** 31), "1 or more"] as Rule, retryDelay: time },
+  lead,
+  watch: { signal },
+  value: { ttl: [range(1, 315_360_000_000), "1 or more milliseconds, up to ten years"] as Rule },
+};
+
+export function check(what: string, value: unknown, [isValid, advice]: Rule): void {
+  if (!isValid(value)) throw new TypeError(`${what} is ${inspect(value, { maxStringLength: 40 })}: use ${advice}`);
+}
+
+export function checkOptions(options: object, known: Record<string, Rule>): void {
+  const names = Object.keys(known).join(", ");
+  check("the argument for the options", options, [(v) => typeof v === "object" && !!v, `an object with ${names}`]);
+  if (options instanceof AbortSignal) throw new TypeError("the options are a signal: pass { signal }");
+  for (const [key, value] of Object.entries(options)) {
+    if (!Object.hasOwn(known, key)) throw new TypeError(`the option ${key} is unknown: use ${names}`);
+    if (value !== undefined) check(`the option ${key}`, value, known[key]);
+  }
+}

@@ -1,0 +1,83 @@
+// The clock, and the ways in which a call waits in this process.
+import { uptime } from "node:os";
+import { setTimeout as delay } from "node:timers/promises";
+
+/** The shortest pause between two attempts, in milliseconds like all times. */
+export const STEP = 50;
+
+/** Reads a monotonic clock that continues while the machine sleeps. */
+export const now: () => number = (() => {
+  const bootedAt = performance.now() - uptime() * 1000;
+  let [slept, wallOffset] = [0, Date.now() - performance.now()];
+  return () => {
+    const reading = performance.now();
+    if (Math.abs(Date.now() - reading - wallOffset) > STEP) { // The uptime is too slow for each reading.
+      wallOffset = Date.now() - reading;
+      slept = Math.max(slept, bootedAt + uptime() * 1000 - reading);
+    }
+    return reading + slept;
+  };
+})();
+
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return delay(Math.max(ms, 0), undefined, { signal }).catch(() => signal?.throwIfAborted());
+}
+
+/** Waits for a promise until a reading of now(), and returns undefined if that comes first. */
+export async function until<T>(promise: Promise<T>, end: number, signal?: AbortSignal): Promise<T | undefined> {
+  signal?.throwIfAborted();
+  const { promise: limit, resolve, reject } = Promise.withResolvers<undefined>();
+  const abort = (): void => reject(signal?.reason);
+  const timer = end - now() < 2 ** 31 ? setTimeout(resolve, Math.max(end - now(), 0), undefined) : undefined;
+  signal?.addEventListener("abort", abort);
+  try {
+    return await Promise.race([promise, limit]);
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+/** A place behind a gate. Disposing of it passes it on, and is harmless the second time. */
+export interface Place extends Disposable {
+  /** The number of calls that were ahead when this one arrived. */
+  ahead: number;
+}
+
+/** Limits the concurrent calls of each kind. Further ones wait in the order of their arrival. */
+export class Gates {
+  #gates = new Map<string, { inside: number; waiting: Set<() => void> }>();
+
+  /** Returns undefined if no place is free before the end, which is a reading of now(). */
+  async enter(kind: string, size: number, end = Infinity, signal?: AbortSignal): Promise<Place | undefined> {
+    const gate = this.#gates.getOrInsertComputed(kind, () => ({ inside: 0, waiting: new Set() }));
+    const { promise, resolve } = Promise.withResolvers<Place>();
+    let isInside = false;
+    const leave = (): void => {
+      gate.waiting.delete(admit);
+      if (!isInside) return;
+      isInside = false;
+      gate.inside--;
+      gate.waiting.values().next().value?.();
+      if (gate.inside === 0) this.#gates.delete(kind);
+    };
+    const place = { ahead: gate.inside + gate.waiting.size, [Symbol.dispose]: leave };
+    const admit = (): void => {
+      gate.waiting.delete(admit);
+      isInside = true;
+      gate.inside++;
+      resolve(place);
+    };
+    if (gate.inside < size) {
+      admit();
+      return place;
+    }
+    gate.waiting.add(admit);
+    let entered: Place | undefined;
+    try {
+      return (entered = await until(promise, end, signal));
+    } finally {
+      if (!entered) leave();
+    }
+  }
+}

@@ -1,0 +1,128 @@
+// What is particular to Node.js: its event loop, its threads and its promises.
+import assert from "node:assert/strict";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { once as event } from "node:events";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { agent, block, dmutex, script } from "./harness.ts";
+
+const env = { DMUTEX_API: agent.api };
+const { acquire, lead, lock, once, peek, watch } = new dmutex.Client({ api: agent.api });
+const force = (name) => agent.command("unlock", name, "--force", "--yes");
+const lost = { name: "LockError", code: "not_held" };
+
+test("a blocked event loop ends the lease at its deadline", async () => {
+  for (const notice of [(l) => assert.throws(() => l.check(), lost), (l) => assert.ok(l.signal.aborted), () => {}]) {
+    let hasNoticed = false;
+    await assert.rejects(lock("blocked", { ttl: 1000 }, (lease) => {
+      block(1000);
+      notice(lease);
+      hasNoticed = true;
+    }), lost);
+    assert.ok(hasNoticed);
+  }
+});
+
+test("a blocked event loop is not blamed on the agent", async () => {
+  const waiting = lock("try", { timeout: 0 }, () => "held");
+  await sleep(0);
+  block(3500);
+  assert.equal(await waiting, "held");
+});
+
+test("a step of the wall clock ends no lease", async (t) => {
+  await lock("clock", (lease) => {
+    t.mock.method(Date, "now", () => 4e12);
+    assert.doesNotThrow(() => lease.check());
+  });
+});
+
+test("a loss is hidden behind no result and no error", async () => {
+  const failure = new Error("broken");
+  for (const call of [(work) => lock("hidden", work), (work) => once(crypto.randomUUID(), "ever", work)]) {
+    await assert.rejects(call(() => Promise.reject(failure)), (error) => error === failure);
+    await assert.rejects(call((lease) => force(lease.name)), { ...lost, reason: "forced" });
+    await assert.rejects(call((lease) => force(lease.name).then(() => Promise.reject(failure))), { ...lost, cause: failure });
+    await assert.rejects(call((lease) => Promise.all([force(lease.name), sleep(9e6, null, { signal: lease.signal })])), lost);
+  }
+});
+
+test("a signal cancels each kind of wait, and leaves the lock free", async () => {
+  const [holder, stop] = [await acquire("canceled"), new AbortController()];
+  const { signal } = stop;
+  const waits = [1, 2, 3, 4].map(() => lock("canceled", { signal }, assert.fail));
+  waits.push(once("canceled", "ever", { signal }, assert.fail));
+  const quiet = [lead("canceled", { signal }, assert.fail), Array.fromAsync(watch("canceled", { signal }))];
+  await assert.rejects(lock("canceled", { timeout: 200 }, assert.fail), { code: "busy" });
+  stop.abort("enough");
+  await Promise.all([...waits.map((wait) => assert.rejects(wait, (reason) => reason === "enough")), ...quiet]);
+  await holder.release();
+  assert.throws(() => holder.check(), { ...lost, reason: "released" });
+  assert.ok(await once("canceled", "ever", { timeout: 5000, attempts: 1 }, () => {}));
+});
+
+test("a leader returns its own error, and the release waits for its last write", async () => {
+  await assert.rejects(lead("resigning", (lease) => {
+    void lease.set("last");
+    throw new RangeError("broken");
+  }), RangeError);
+  assert.equal(String(await peek("resigning")), "last");
+});
+
+test("a failed job uses its attempts", async () => {
+  const options = { attempts: 2, retryDelay: 0 };
+  for (const _ of [1, 2]) await assert.rejects(once("failing", "ever", options, () => JSON.parse("")), SyntaxError);
+  await assert.rejects(once("failing", "ever", options, assert.fail), { code: "no_attempts_left" });
+  assert.match((await agent.command("jobs", "failing").catch((error) => error)).stdout, /SyntaxError/);
+});
+
+test("a job has the time zone of its process", async () => {
+  const job = script('import { once } from "dmutex"; await once("zoned", "daily", () => {});', { ...env, TZ: "Asia/Kolkata" });
+  assert.equal((await job.ended).status, 0);
+  assert.match((await agent.command("jobs", "zoned", "--json")).stdout, /daily Asia\/Kolkata/);
+});
+
+test("a flood waits in the process, and shares its renewals", async () => {
+  const sockets = new Set();
+  let [most, renewals] = [0, 0];
+  const onSocket = ({ socket }) => (most = Math.max(most, sockets.add(socket.on("close", () => sockets.delete(socket))).size));
+  const onRequest = ({ request }) => (renewals += Number(request.path === "/v1/renew"));
+  subscribe("net.client.socket", onSocket);
+  subscribe("http.client.request.start", onRequest);
+  const order = [];
+  const waiters = Array.from({ length: 1000 }, (_, i) => lock("crowded", () => order.push(i)));
+  const leases = await Promise.all(Array.from({ length: 2000 }, (_, i) => acquire(`flood/${i}`)));
+  await Promise.all(waiters);
+  await sleep(1000);
+  const [before, began] = [renewals, performance.now()];
+  await sleep(2000);
+  const perSecond = ((renewals - before) * 1000) / (performance.now() - began);
+  await Promise.all(leases.map((lease) => lease.release()));
+  unsubscribe("net.client.socket", onSocket);
+  unsubscribe("http.client.request.start", onRequest);
+  assert.ok(most > 0 && most < 200, `${most} connections`);
+  assert.ok(perSecond > 0 && perSecond < 30, `${perSecond} renewals per second`);
+  assert.ok(order.indexOf(100) < order.indexOf(900));
+});
+
+test("only a held lock keeps the process alive", async () => {
+  const child = script(`import { lock } from "dmutex";
+    await lock("alive", (lease) => (console.log("held"), new Promise((r) => lease.stepDown.addEventListener("abort", r))));
+    const released = performance.now();
+    process.on("exit", () => console.log(performance.now() - released < 3000));`, env);
+  await child.line(/held/);
+  await agent.command("unlock", "alive");
+  assert.equal(await child.line(), "true");
+});
+
+test("worker threads and the workers of cluster exclude each other", async () => {
+  const child = script(`import cluster from "node:cluster";
+    import { isMainThread, Worker } from "node:worker_threads";
+    import { lock } from "dmutex";
+    if (isMainThread) new Worker(import.meta.filename);
+    if (isMainThread && cluster.isPrimary) cluster.fork();
+    for (let i = 0; i < 25; i++) await lock("count", async (lease) => lease.set(String(Number(await lease.get()) + 1)));
+    if (isMainThread) cluster.worker?.disconnect();`, env);
+  await event(child, "exit");
+  assert.deepEqual([await child.ended, String(await peek("count"))], [{ status: 0, errors: "" }, "100"]);
+});
