@@ -19,10 +19,14 @@ import (
 )
 
 // This file measures the CPU time of each feature through each interface. Each interface runs in a worker
-// process (worker_linux.go and worker.py), so that its own time can be added to that of the servers.
+// process (worker_linux.go, worker.py and worker.ts), so that its own time can be added to that of the servers.
 
 const (
 	callersSetting = "CPU time of the caller and all servers"
+	redlockSetting = "rate in Node.js"
+	// minRateTime covers several pauses of a waiter of redlock.
+	minRateTime = 2 * time.Second
+	titleNode   = "Node.js"
 	// maxCommands limits the idle callers of an interface that needs a process for each.
 	maxCommands = 100
 	// idleSettleTime precedes an idle measurement. A new lease collects further grants, and is logged.
@@ -49,6 +53,12 @@ func busyCells() []cell {
 		{"a job, 16 callers", "job", 16},
 	}
 }
+
+func rateCells() []cell {
+	return []cell{{"lock and unlock a free lock", "free", 1}, {"8 callers, one lock", "pass", 8}}
+}
+
+func redlockTitles() []string { return []string{"redlock", "redlock, tuned"} }
 
 func idleCells() []cell {
 	return []cell{
@@ -88,19 +98,30 @@ func compareCallers(ctx context.Context, o options, out, progress io.Writer) err
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return err
 	}
-	full := markdownTable(callersSetting, t.rows, "embedded", "Connect", "Python", "plain HTTP", "command",
-		"etcd", "etcdctl") + "\n" + shortFooter()
+	rows := func(setting string) []row {
+		return slices.DeleteFunc(slices.Clone(t.rows), func(r row) bool { return r.setting != setting })
+	}
+	full := markdownTable(callersSetting, rows(callersSetting), "embedded", "Connect", "Python", titleNode,
+		"plain HTTP", "command", "etcd", "etcdctl") + "\n" +
+		markdownTable(redlockSetting, rows(redlockSetting), append([]string{titleNode}, redlockTitles()...)...) +
+		"\n" + shortFooter()
 	if _, err := io.WriteString(out, full); err != nil || !o.update {
 		return err
 	}
 	return replaceResults("README.md", beginCallers, full)
 }
 
-// startColumns starts three agents, and three members of etcd if that is installed.
+// startColumns starts three agents, and three servers each of etcd and Redis if those are installed.
 func (l *lab) startColumns(ctx context.Context, progress io.Writer) (columns []column, _ error) {
 	systems := []system{{title: titleDmutex, prepare: prepareAgentAPIs}}
 	if isInstalled(progress, titleEtcd, []string{"etcd", "etcdctl"}) {
 		systems = append(systems, system{title: titleEtcd, prepare: prepareEtcd})
+	}
+	if isInstalled(progress, "redlock", []string{"redis-server", "npm"}) {
+		if _, err := output(command(ctx, "npm", "ci", "--ignore-scripts")); err != nil {
+			return nil, err
+		}
+		systems = append(systems, system{title: "redlock", prepare: prepareRedis})
 	}
 	set, err := l.startAll(ctx, systems, setting{name: localhost, ttl: defaultTTL})
 	if err != nil {
@@ -119,18 +140,40 @@ func (l *lab) startColumns(ctx context.Context, progress io.Writer) (columns []c
 		line := append([]string{"env", path, "python3", "-B", "worker.py"}, apis...)
 		columns = append(columns, column{"Python", agents, line})
 	}
-	for _, c := range set[1:] {
-		add("etcd", c, c.listen)
-		add("etcdctl", c, c.listen)
+	if isInstalled(progress, titleNode, []string{"node"}) {
+		columns = append(columns, nodeColumn(titleNode, agents, apis))
+	}
+	for i, c := range set {
+		switch systems[i].title {
+		case titleEtcd:
+			add("etcd", c, c.listen)
+			add("etcdctl", c, c.listen)
+		case "redlock":
+			for _, title := range redlockTitles() {
+				columns = append(columns, nodeColumn(title, c, c.listen))
+			}
+		}
 	}
 	return columns, nil
 }
 
+func nodeColumn(title string, servers *cluster, addrs []string) column {
+	return column{title, servers, append([]string{"node", "worker.ts", title}, addrs...)}
+}
+
+// has reports whether a cell is in the column's tables.
+func (col column) has(c cell) bool {
+	return col.title == titleNode || slices.Contains(rateCells(), c) == slices.Contains(redlockTitles(), col.title)
+}
+
 // measureCallers measures the busy cells in interleaved rounds, and each idle cell once.
 func measureCallers(ctx context.Context, columns []column, o options, t *table) error {
-	cells := slices.Concat(slices.Repeat(busyCells(), o.rounds), idleCells())
+	cells := slices.Concat(slices.Repeat(append(busyCells(), rateCells()...), o.rounds), idleCells())
 	for _, c := range cells {
 		for _, i := range rand.Perm(len(columns)) {
+			if !columns[i].has(c) {
+				continue
+			}
 			if err := columns[i].measure(ctx, c, o.duration, t); err != nil {
 				return fmt.Errorf("%s, %s: %w", columns[i].title, c.label, err)
 			}
@@ -142,6 +185,10 @@ func measureCallers(ctx context.Context, columns []column, o options, t *table) 
 // measure starts a worker, which prepares the cell and prints "ready", or "-" if it lacks the feature. After
 // a line of input, a busy worker works for d, and prints the number of its operations.
 func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table) error {
+	isRate := slices.Contains(rateCells(), c)
+	if isRate {
+		d = max(d, minRateTime)
+	}
 	ctx, cancel := context.WithTimeout(ctx, 3*patience+d)
 	defer cancel()
 	line := append(slices.Clone(col.line), c.feature, strconv.Itoa(c.size), fmt.Sprint(d.Seconds()))
@@ -169,8 +216,11 @@ func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table
 	if _, err = io.WriteString(p.stdin, "\n"); err == nil {
 		_, err = fmt.Fscanln(bufio.NewReader(p.stdout), &operations, &ofChildren)
 	}
-	each := (preciseCPU(pids) - before + ofChildren) / operations
-	t.add(callersSetting, col.title, figure{c.label, each, showTime})
+	if isRate {
+		t.add(redlockSetting, col.title, figure{c.label, operations / d.Seconds(), showRate})
+	} else {
+		t.add(callersSetting, col.title, figure{c.label, (preciseCPU(pids) - before + ofChildren) / operations, showTime})
+	}
 	return errors.Join(err, p.wait())
 }
 
