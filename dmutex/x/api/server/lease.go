@@ -77,7 +77,7 @@ type terms struct {
 	// Shared is true if the caller is a reader.
 	Shared bool `json:"shared,omitempty"`
 	// Polls is true if the caller acquired with poll_ms. Such a caller always has a call open, so
-	// one connection is reserved for it.
+	// one connection is reserved for it. It becomes false once the lease shares that of other leases.
 	Polls bool `json:"polls,omitempty"`
 	// Job is true if the acquire call has named a job.
 	Job bool `json:"job,omitempty"`

@@ -20,14 +20,17 @@ const (
 	maxRenewAllBytes = 1 << 20
 	// maxRenewAllReads limits the calls with a prefix whose bodies are in memory.
 	maxRenewAllReads = 32
+	// keptConns is how many leases of one call keep their reserved connections. One would do, but its lease
+	// may be released while a flood takes all free connections.
+	keptConns = 4
 )
 
 // follower is a call that waits for news of several leases. A lease has at most one, so the memory of
 // all followers is bounded by the number of leases.
 type follower struct {
-	news    chan struct{}
-	hasConn bool         // One of the leases has reserved a connection. Only the call itself uses this field.
-	held    atomic.Int64 // The number of leases that their caller has not released.
+	news  chan struct{}
+	conns int          // The connections that its leases have reserved. Only the call itself uses this field.
+	held  atomic.Int64 // The number of leases that their caller has not released.
 }
 
 // renewal is one lease of a call. Either lease or err is nil.
@@ -113,9 +116,21 @@ func (s *Server) renewFor(f *follower, from caller, key wire.LeaseKey) renewal {
 		async.Signal(l.follower.news)
 	}
 	l.follower = f
-	f.hasConn = f.hasConn || l.terms.Polls
+	f.shareConn(l)
 	l.tellFollower()
 	return renewal{lease: l}
+}
+
+// shareConn counts the reserved connection of a lease, or frees it if f has enough. The caller must hold l.mu.
+func (f *follower) shareConn(l *lease) {
+	switch {
+	case !l.terms.Polls:
+	case f.conns < keptConns:
+		f.conns++
+	case l.calls == 0:
+		l.terms.Polls = false
+		l.server.leases.freeConn(l.prefix)
+	}
 }
 
 // tellFollower ends the wait of the lease's follower if there is news. The caller's own release is
@@ -140,7 +155,7 @@ func (s *Server) awaitNews(ctx context.Context, f *follower, wait time.Duration)
 	if wait == 0 {
 		return
 	}
-	if !f.hasConn {
+	if f.conns == 0 {
 		if s.leases.takeConn(from.scope.Prefix) != nil {
 			return
 		}

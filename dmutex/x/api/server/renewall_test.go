@@ -161,3 +161,22 @@ func TestRenewalUsesTheConnectionThatItsLeaseHasReserved(t *testing.T) {
 		c.want("200", "x/release", fmt.Sprintf(`{"secret":%q}`, polling.Secret))
 	})
 }
+
+func TestLeasesThatShareTheirRenewalsOutnumberTheConnections(t *testing.T) {
+	withConns(t, func(t *testing.T, c *cluster) {
+		var leases client.Leases
+		for i := range 40 {
+			lease, err := c.client.TryLock(t.Context(), fmt.Sprint(i), client.Options{})
+			if err != nil {
+				t.Errorf("lease %d: %v", i, err)
+				break
+			}
+			leases = append(leases, lease)
+			synctest.Sleep(100 * time.Millisecond)
+		}
+		synctest.Sleep(2 * testTTL)
+		if err := leases.Unlock(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
