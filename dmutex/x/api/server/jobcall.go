@@ -88,7 +88,8 @@ func (l *lease) awaitCaller(ctx context.Context, held proxy.Lease) error {
 	l.mu.Lock()
 	j := l.job
 	j.isBeginning = true
-	isRecent := j.latest.PollMS == 0 || l.server.cfg.Clock()-j.arrived <= l.pace()/8
+	hasWaited := l.waiting.Holder != "" || l.server.cfg.Clock()-j.arrived > l.pace()/8
+	isRecent := j.latest.PollMS == 0 || !hasWaited
 	if l.calls > 0 && isRecent {
 		l.mu.Unlock()
 		return nil

@@ -122,6 +122,11 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 				}
 			}, time.Minute)
 		},
+		"it is frozen in a short wait": func(c *cluster, j *jobRun) {
+			holder := c.hold("n02", "x")
+			time.AfterFunc(100*time.Millisecond, func() { _ = holder.Unlock() })
+			j.poll(c.t.Context())
+		},
 		"it has left between two polls": func(c *cluster, j *jobRun) {
 			behindHolder(c, func(ctx context.Context) { j.poll(ctx) }, 900*time.Millisecond)
 		},

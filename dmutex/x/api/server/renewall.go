@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -84,10 +85,10 @@ func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) (
 	if err := readBody(w, r, maxRenewAllBytes, &request, validateRenewAll); err != nil {
 		return nil, 0, err
 	}
-	for _, key := range request.Leases {
-		if err := from.require(access.RoleLock, key.Lock); err != nil {
-			return nil, 0, err
-		}
+	// If the token permits none of the leases, the caller may still have a previous one that does.
+	isPermitted := func(key wire.LeaseKey) bool { return from.require(access.RoleLock, key.Lock) == nil }
+	if !slices.ContainsFunc(request.Leases, isPermitted) {
+		return nil, 0, from.require(access.RoleLock, request.Leases[0].Lock)
 	}
 	renewals := make([]renewal, len(request.Leases))
 	f.held.Store(int64(len(renewals)))
@@ -102,6 +103,9 @@ func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) (
 
 // renewFor renews a lease, and makes f its follower.
 func (s *Server) renewFor(f *follower, from caller, key wire.LeaseKey) renewal {
+	if err := from.require(access.RoleLock, key.Lock); err != nil {
+		return renewal{err: err}
+	}
 	l, err := s.leases.find(ticketOf(key.Lock, key.Secret))
 	if err != nil {
 		return renewal{err: err}

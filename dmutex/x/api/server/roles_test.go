@@ -95,7 +95,7 @@ func (c *cluster) access(request, name string, tokens ...string) (got string) {
 	c.t.Helper()
 	body := map[bool]string{true: `{"data":"YQ=="}`}[strings.HasPrefix(request, "PUT")]
 	if strings.HasSuffix(request, wire.RenewAllPath) {
-		body = fmt.Sprintf(`{"leases":[{"lock":"billing/y"},{"lock":%q}]}`, name)
+		body = fmt.Sprintf(`{"leases":[{"lock":%q}]}`, name)
 	}
 	for _, token := range tokens {
 		acquired := c.nodes.Node("n01").Status().Acquired
@@ -233,6 +233,20 @@ func TestListingsRevealNothingOutsideThePrefix(t *testing.T) {
 					t.Errorf("%s%s: got %s, want only billing/x of %s", target, query, text, all)
 				}
 			}
+		}
+	})
+}
+
+func TestRenewalAcrossThePrefixKeepsThePermittedLease(t *testing.T) {
+	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
+		body, _ := json.Marshal(wire.RenewAllRequest{Leases: c.acquireKeys("y", "x")})
+		token := tokensOf("x", "")[1]
+		c.server.SetTokens(token)
+		_, text := c.send(token, "POST "+wire.RenewAllPath, string(body))
+		var got wire.RenewAllResponse
+		_ = json.Unmarshal([]byte(text), &got) // An error leaves no result.
+		if len(got.Leases) != 2 || got.Leases[0].Lease != nil || got.Leases[0].Error.Code != status.CodePermissionDenied || got.Leases[1].Lease == nil {
+			t.Errorf("got %s, want a refusal of y, and a renewal of x", text)
 		}
 	})
 }

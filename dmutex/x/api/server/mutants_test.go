@@ -1,5 +1,3 @@
-//go:build slow
-
 package server
 
 import (
@@ -9,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/srcedit"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // Each mutant is a plausible mistake in shared renewals or in the jobs of an agent.
@@ -38,6 +37,7 @@ func TestChecksCatchMutants(t *testing.T) {
 	} {
 		t.Run(m.name, func(t *testing.T) {
 			overlay := srcedit.Overlay(t, srcedit.Edit{File: m.file, Old: m.right, New: m.wrong})
+			testsize.SkipUnlessFull(t)
 			pkg := path.Join("../../../..", path.Dir(m.file))
 			output, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", m.test, pkg).CombinedOutput()
 			if !strings.Contains(string(output), "--- FAIL") || !strings.Contains(string(output), m.finding) {
