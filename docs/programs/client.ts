@@ -1,7 +1,7 @@
 import { request } from "node:http";
 import { json } from "node:stream/consumers";
 
-const [host, port] = (process.env.DMUTEX_API ?? "/run/dmutex/api.sock").split(":");
+const [host, port] = (process.env.DMUTEX_API ?? "/run/dmutex/api.sock").split(":"); // A socket, or host:port.
 const agent = port ? { host, port } : { socketPath: host };
 
 async function call(name: string, verb: string, body: object, timeout = 3000): Promise<any> {
@@ -11,23 +11,27 @@ async function call(name: string, verb: string, body: object, timeout = 3000): P
   const reply: any = await new Promise((resolve, reject) =>
     request(options, (response) => resolve(json(response))).on("error", reject).end(JSON.stringify(body)));
   if (reply.code) throw Object.assign(new Error(reply.message), { code: reply.code });
-  if ((reply.lock ?? name) !== name) throw new Error("a proxy has decoded the name"); // Rule 6
+  if (reply.lock && reply.lock !== name) throw new Error("a proxy has decoded the name"); // Rule 6
   return { ...reply, deadline: sent + reply.valid_ms }; // Rule 1
 }
 
-export async function lock(name: string, waitMs: number, work: (signal: AbortSignal, check: () => void) => unknown) {
-  const { secret } = await call(name, "acquire", { wait_ms: waitMs }, waitMs + 5000);
+export async function lock(name: string, waitMs: number, work: (lease: any) => unknown): Promise<unknown> {
+  const { secret, token } = await call(name, "acquire", { wait_ms: waitMs, token: true }, waitMs + 5000);
   let { deadline } = await call(name, "renew", { secret }); // Rule 2
   const lost = new AbortController();
-  const fail = (error: any) => error.code === "not_held" && lost.abort(error); // Rule 3
-  const expire = () => performance.now() > deadline - 20 && fail(Object.assign(new Error("lost"), { code: "not_held" }));
-  const check = () => (expire(), lost.signal.throwIfAborted()); // Rule 4
-  const renew = () => call(name, "renew", { secret }).then((r) => (deadline = Math.max(deadline, r.deadline)), fail);
-  const timers = [setInterval(renew, 250), setInterval(expire, 20)]; // Rule 3
-  return Promise.try(() => (check(), work(lost.signal, check))).finally(async () => {
+  const fail = (error: any) => { if (error.code === "not_held") lost.abort(error); };
+  const expire = () => { if (performance.now() > deadline - 20) fail({ code: "not_held" }); };
+  const check = () => { expire(); lost.signal.throwIfAborted(); }; // Rule 4
+  const extend = (reply: any) => { deadline = Math.max(deadline, reply.deadline); };
+  const renewals = setInterval(() => call(name, "renew", { secret }).then(extend, fail), 250);
+  const expiry = setInterval(expire, 20); // Rule 3
+  try {
+    check();
+    return await work({ token, signal: lost.signal, check });
+  } finally { // Rule 5
+    [renewals, expiry].forEach(clearInterval);
     expire();
-    timers.forEach(clearInterval);
-    await call(name, "release", { secret }).catch(fail); // Rule 5
+    await call(name, "release", { secret }).catch(fail);
     lost.signal.throwIfAborted();
-  });
+  }
 }

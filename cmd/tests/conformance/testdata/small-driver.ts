@@ -6,7 +6,7 @@ import { lock } from "../../../../docs/programs/client.ts";
 function acquire(name, seconds) {
   const end = Promise.withResolvers();
   return new Promise((resolve, reject) => {
-    const done = lock(name, seconds * 1000, (signal, check) => {
+    const done = lock(name, seconds * 1000, ({ signal, check }) => {
       resolve({ signal, check, release: () => (end.resolve(), done) });
       return end.promise;
     });

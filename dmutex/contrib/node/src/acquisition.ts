@@ -23,6 +23,7 @@ export class Acquisition {
   #secret = randomUUID();
   #requestedAt?: Agent; // The agent that may have the request.
   #lateRenewals = 0;
+  #unreceived = 0; // The leases that have ended before the caller received them.
 
   /** The function job returns the field job of each call. */
   constructor(cluster: Cluster, name: string, options: LockOptions, job?: () => object) {
@@ -32,13 +33,15 @@ export class Acquisition {
 
   async run(): Promise<Lease> {
     const { signal, timeout = Infinity, mode, limit = 1 } = this.#options;
+    const began = now();
     signal?.throwIfAborted();
     // The agent needs only the next few waiters of a lock. A call whose time ends here still asks for the reason.
     const next = mode === "shared" || this.#job ? MAX_CALLS : limit + 1;
     using _ = await this.#cluster.gates.enter(`${next} for ${this.#name}`, next, this.#end, signal);
-    const end = timeout > DAY ? Infinity : timeout > 0 ? this.#end : now() + 1000; // A try outlasts a restart.
+    const end = timeout > DAY ? Infinity : timeout > 0 ? this.#end : began + 1000; // A try outlasts a restart.
+    const patience = { began, end, signal, silence: this.#job && JOB_AGENT_WAIT };
     try {
-      return await this.#cluster.each("acquire", { end, signal, silence: this.#job && JOB_AGENT_WAIT }, async (turn) => {
+      return await this.#cluster.each("acquire", patience, async (turn) => {
         try {
           return await this.#waitAt(turn);
         } catch (error) {
@@ -55,21 +58,25 @@ export class Acquisition {
   async #waitAt(turn: Turn): Promise<Lease> {
     if (this.#requestedAt !== turn.agent) await this.#withdraw();
     this.#requestedAt = turn.agent;
-    const overdue = Math.max(this.#end, now()) + (this.#job ? 20_000 : 3000); // The agent may be recording an attempt.
+    let overdue = Infinity;
     for (let isFirst = true, mayRepeat = true; now() < overdue; isFirst = false) {
+      // The time for the verdict counts from the first call without a wait. The agent may be recording an attempt.
+      if (now() >= this.#end) overdue = Math.min(overdue, now() + (this.#job ? 20_000 : 3000));
       const sent = now();
       try {
         const reply = await this.#poll(turn, isFirst);
-        turn.place[Symbol.dispose]();
+        // A call that only awaits the members keeps its place, because further calls would slow them down.
+        if (reply.secret || reply.holder || reply.deferred || reply.no_quorum) turn.place[Symbol.dispose]();
         if (reply.secret) return await this.#adopt(turn.agent, reply, sent);
         if (reply.code !== "waiting") throw turn.agent.otherServer(200);
         if (reply.no_quorum && turn.hasOthers) throw new LockError("no_quorum", reply.message);
         this.#cluster.warn(reply.warning);
         if (!isFirst && !reply.beginning && now() < sent + STEP) await sleep(STEP, this.#options.signal);
       } catch (error) {
+        this.#options.signal?.throwIfAborted(); // Its reason may be the loss of another lease.
         const hasEnded = hasCode(error, "not_held") && (error as LockError).reason !== "forced";
         const isBroken = hasCode(error, "no_agent") && now() < sent + SLACK && mayRepeat;
-        if (hasEnded) this.#secret = randomUUID(); // The caller has never received that lease.
+        if (hasEnded) [this.#secret, overdue] = [randomUUID(), ++this.#unreceived > 1 ? overdue : Infinity];
         else if (isBroken) mayRepeat = false; // The lost response may have granted the lock.
         else throw error;
       }
@@ -105,13 +112,14 @@ export class Acquisition {
         [grant, deadline] = [{ ...grant, ...reply }, Math.max(deadline, began + reply.valid_ms)];
         isUsable = now() - began < reply.valid_ms * 0.45; // The next response is in time too.
       } catch (error) {
+        this.#options.signal?.throwIfAborted();
         // A caller that cannot wait out an outage would leave the lock blocked until the lease expires.
         isUsable = isTemporary(error) && this.#end - now() < grant.ttl_ms && deadline - now() > grant.ttl_ms / 3;
-        if (!isUsable && (now() - began < 1000 || this.#options.signal?.aborted)) throw error;
+        if (!isUsable && now() - began < 1000) throw error;
       }
       if (!isUsable && ++this.#lateRenewals % 2 === 0) { // The first one may be an accident.
-        throw new LockError("too_slow", `the agent at ${agent.address.text} or its members respond too slowly to keep ` +
-          `a lease (a renewal took ${Math.round(now() - began)} ms): use a nearer agent or a longer ttl`);
+        throw new LockError("too_slow", `the agent at ${agent.address.text} or its members respond too slowly ` +
+          `to keep a lease (a renewal took ${Math.round(now() - began)} ms): use a nearer agent or a longer ttl`);
       }
     }
     return new Lease(this.#cluster, agent, this.#name, grant, deadline);

@@ -16,11 +16,18 @@ export interface Address {
 
 const hostOf = (url: URL): string => url.hostname.replace(/^\[(.*)\]$/, "$1");
 const isLoopback = (ip: string): boolean => isIP(ip) > 0 && /^(127\.|0\.0\.0\.0$|::1?$)/.test(ip);
-const isOwn = (ip: string): boolean => Object.values(networkInterfaces()).flat().some((own) => own?.address === ip);
+
+function isOwn(ip: string): boolean {
+  try {
+    return Object.values(networkInterfaces()).flat().some((own) => own?.address === ip);
+  } catch { // A sandbox may forbid the question.
+    return false;
+  }
+}
 
 /** Validates the setting api. The empty string stands for the agent on this machine. */
 export function parseAddresses({ api, token, tokenFile, caFile }: Required<ClientOptions>): (string | URL)[] {
-  const items = api.split(",").map((text) => text.trim()).filter(Boolean).map((item) => {
+  const items = (api ? api.split(",") : []).map((text) => text.trim()).map((item) => {
     if (item.startsWith("/") && Buffer.byteLength(item) <= 100) return item;
     if (item.includes("@")) throw new TypeError("the agent's address must have no password: use an API token instead");
     const hasScheme = /^https?:\/\//.test(item);
@@ -67,13 +74,17 @@ export function readCredentials({ token, tokenFile, caFile }: Required<ClientOpt
   if ((token || tokenFile) && !/^[!-~]{1,2048}$/.test(first)) {
     throw new TypeError('the API token is empty or invalid: create one with "dmutex keygen"');
   }
-  return { token: first, ca: caFile ? read(caFile, "DMUTEX_API_CA_FILE") : undefined };
+  const ca = caFile ? read(caFile, "DMUTEX_API_CA_FILE") : undefined;
+  if (ca?.includes("CERTIFICATE-----") === false) { // With an empty text, Node.js would trust the system's CAs.
+    throw new TypeError(`${caFile} has no certificate: put the CA of the agents there, in PEM`);
+  }
+  return { token: first, ca };
 }
 
 function read(path: string, variable: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (cause) {
-    throw new TypeError(`cannot read ${path} (${(cause as Error).message}): check ${variable} or its option`, { cause });
+    throw new TypeError(`cannot read ${path} (${cause}): check ${variable} or its option`, { cause });
   }
 }

@@ -5,7 +5,7 @@ import { isIP } from "node:net";
 import type { Address, Credentials } from "./address.ts";
 import { hasCode, LockError } from "./errors.ts";
 import { checkPath, refusal } from "./socket.ts";
-import { now, STEP } from "./waiting.ts";
+import { Gates, now, setLimit } from "./waiting.ts";
 
 /** The body of a response. */
 export type Reply = Record<string, any>;
@@ -40,6 +40,8 @@ export function errorOf({ code, message = code, reason, warning }: Reply): LockE
 
 export class Agent {
   readonly address: Address;
+  /** The gates of the calls under leases, so that a silent agent delays no other. */
+  readonly gates = new Gates();
   failedAt = -Infinity;
   respondedAt = -Infinity;
   #credentials: (reload?: boolean) => Credentials;
@@ -79,9 +81,7 @@ export class Agent {
     const { promise, resolve, reject } = Promise.withResolvers<[http.IncomingMessage, string]>();
     let request: http.ClientRequest | undefined;
     const abort = (): void => reject(new Error("no response in time"));
-    const due = now() + call.timeout;
-    // A blocked event loop is not the agent's fault, so the call then gets more time.
-    let timer = setTimeout(() => (now() > due + STEP ? (timer = setTimeout(abort, 1000)) : abort()), call.timeout);
+    const cancelLimit = setLimit(abort, call.timeout);
     call.signal?.addEventListener("abort", abort);
     try {
       request = http.request(this.#options(path, call, credentials), (response) => {
@@ -98,7 +98,7 @@ export class Agent {
       const wasClosed = request?.reusedSocket && ["ECONNRESET", "EPIPE"].includes((error as Reply).code);
       if (!wasClosed) throw this.#explain(error as Error);
     } finally {
-      clearTimeout(timer);
+      cancelLimit();
       call.signal?.removeEventListener("abort", abort);
     }
     return this.#send(path, call, credentials);
@@ -106,7 +106,8 @@ export class Agent {
 
   #options(path: string, call: Call, { token, ca }: Credentials): https.RequestOptions {
     const { url, ip, text } = this.address;
-    const headers = { host: url?.host ?? "localhost", ...call.headers, ...(token && { authorization: `Bearer ${token}` }) };
+    const authorization = token && { authorization: `Bearer ${token}` };
+    const headers = { host: url?.host ?? "localhost", ...call.headers, ...authorization };
     const common = { agent: this.#pools[Number(!!call.isRenewal)], method: call.method ?? "POST", headers, path };
     if (!url) return { ...common, socketPath: text };
     const { protocol, port, hostname, pathname } = url;

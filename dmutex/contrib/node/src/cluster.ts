@@ -13,6 +13,8 @@ export const SLACK = 2000;
 const SLOW_LINK_PAUSE = 10_000; // How long a caller that could not keep its lease leaves the lock to others.
 
 export interface Patience {
+  /** When the caller made its call, as a reading of now(). */
+  began?: number;
   /** The reading of now() after which no further round through the agents begins. */
   end: number;
   /** Without an end, how long no agent may respond. By default, the call only gives up on a wrong address. */
@@ -38,7 +40,7 @@ export class Cluster {
   #agents: Agent[] = [];
   #lookup?: Promise<void>;
   #lookedUpAt = -Infinity;
-  #respondedAt = -Infinity;
+  #failingSince = 0;
   #failure?: LockError; // Why the latest round has failed, if it has.
   #warning = "";
 
@@ -53,36 +55,46 @@ export class Cluster {
   }
 
   /** Calls use with one agent after the other, until one is available. Each is tried at least once. */
-  async each<T>(kind: string, { end, silence, signal }: Patience, use: (turn: Turn) => Promise<T>): Promise<T> {
-    const began = now();
+  async each<T>(kind: string, patience: Patience, use: (turn: Turn) => Promise<T>): Promise<T> {
+    const { began = now(), end, silence, signal } = patience;
     for (let pause = STEP; ; pause = Math.min(2 * pause, 400)) { // A waiter has 500 ms to return after a restart.
       using place = await this.gates.enter(kind, MAX_CALLS, Math.max(end, began + 3000), signal);
       if (!place) throw this.#failure ?? new LockError("overloaded", "too many earlier calls of this process " +
         "await their agent: wait longer, or make fewer calls at a time");
-      const agents = await this.#ranked(signal);
-      let failure: LockError | undefined;
-      for (const agent of agents) {
-        try {
-          const result = await use({ agent, hasOthers: agents.length > 1, place });
-          this.#failure = undefined;
-          return result;
-        } catch (error) {
-          if (signal?.aborted || !isTemporary(error)) throw error;
-          agent.failedAt = now();
-          if (!failure || failure.code === "no_agent") failure = error as LockError;
-        } finally {
-          this.#respondedAt = Math.max(this.#respondedAt, agent.respondedAt);
-        }
-      }
-      failure ??= new LockError("no_agent", `cannot resolve ${this.#settings.api}: check DMUTEX_API and the name server`);
-      this.#failure = failure;
-      const patience = silence ?? (this.#respondedAt === -Infinity ? 2000 : Infinity);
-      const left = (end < Infinity ? end : Math.max(began, this.#respondedAt) + patience) - now();
+      const failure = await this.#round(place, signal, use);
+      if (!(failure instanceof LockError)) return failure.result;
+      const respondedAt = Math.max(...this.#agents.map((agent) => agent.respondedAt));
+      const limit = silence ?? (respondedAt === -Infinity ? 2000 : Infinity);
+      const left = (end < Infinity ? end : Math.max(began, respondedAt) + limit) - now();
       const isSlow = hasCode(failure, "too_slow");
       if (left <= (isSlow ? 1.5 * SLOW_LINK_PAUSE : 0)) throw failure;
-      if (now() - began > 4000) this.warn(`still retrying: ${failure.message}`);
+      if (pause === 400 && now() - this.#failingSince > 2000) this.warn(`still retrying: ${failure.message}`);
       await sleep(isSlow ? SLOW_LINK_PAUSE : Math.min(pause, left), signal);
     }
+  }
+
+  /** Returns the result of the first agent that is available, or else the most telling error. */
+  async #round<T>(place: Place, signal: AbortSignal | undefined, use: (turn: Turn) => Promise<T>) {
+    const agents = await this.#ranked(signal);
+    let failure: LockError | undefined;
+    for (const agent of agents) {
+      try {
+        const result = await use({ agent, hasOthers: agents.length > 1, place });
+        this.#failure = undefined;
+        return { result };
+      } catch (error) {
+        if (signal?.aborted) throw error;
+        if (!isTemporary(error)) {
+          this.#failure = undefined;
+          throw error;
+        }
+        agent.failedAt = now();
+        if (!failure || failure.code === "no_agent") failure = error as LockError;
+      }
+    }
+    if (!this.#failure) this.#failingSince = now();
+    const unresolved = `cannot resolve ${this.#settings.api}: check DMUTEX_API and the name server`;
+    return (this.#failure = failure ?? new LockError("no_agent", unresolved));
   }
 
   /** Returns the agents. Local ones come first, those that have just failed last, and the rest in random order. */
@@ -97,7 +109,8 @@ export class Cluster {
 
   async #lookUp(): Promise<void> {
     const found = await resolveAddresses(this.#items).finally(() => (this.#lookup = undefined));
-    const kept = this.#agents.filter((agent) => found.length === 0 || found.some((at) => at.text === agent.address.text));
+    const isFound = (agent: Agent): boolean => found.some((at) => at.text === agent.address.text);
+    const kept = this.#agents.filter((agent) => found.length === 0 || isFound(agent));
     for (const at of found.filter(({ text }) => !kept.some((agent) => agent.address.text === text))) {
       kept.splice(Math.random() * (kept.length + 1), 0, new Agent(at, (reload) => this.#currentCredentials(reload)));
     }

@@ -6,7 +6,7 @@ export class LockError extends Error {
   /** Why the lease has ended, if the code is `not_held`. */
   reason?: string;
 
-  constructor(code: string, message: string, { reason, ...options }: ErrorOptions & { reason?: string } = {}) {
+  constructor(code: string, message: string, { reason, ...options }: { reason?: string | undefined; cause?: unknown } = {}) {
     super(message, options);
     this.code = code;
     if (reason) this.reason = reason;
@@ -20,5 +20,6 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
 
 /** @internal Reports whether a later call, or one at another agent, may succeed. */
 export function isTemporary(error: unknown): boolean {
-  return hasCode(error, "no_agent", "tls", "too_slow", "closed", "config_mismatch", "internal", "no_quorum", "overloaded");
+  const ofAgent = ["closed", "config_mismatch", "internal", "no_quorum", "overloaded"];
+  return hasCode(error, "no_agent", "tls", "too_slow", ...ofAgent);
 }

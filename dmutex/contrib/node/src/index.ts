@@ -1,11 +1,13 @@
 // The entry points of the package.
+/// <reference types="node" preserve="true" />
 import { Acquisition, pollTime } from "./acquisition.ts";
 import { checkName, lockPath, type Reply } from "./agent.ts";
 import { Cluster, SLACK } from "./cluster.ts";
 import { hasCode, LockError } from "./errors.ts";
 import { jobField, runJob } from "./job.ts";
-import type { Lease } from "./lease.ts";
-import { check, checkOptions, type ClientOptions, type JobOptions, type LockOptions, type Rule, rules } from "./options.ts";
+import { internal, type Lease } from "./lease.ts";
+import { check, checkOptions, rules } from "./options.ts";
+import type { ClientOptions, JobOptions, LockOptions, Rule } from "./options.ts";
 import { now, sleep } from "./waiting.ts";
 
 export { LockError };
@@ -68,9 +70,11 @@ export class Client {
     check("the period", period, rules.period);
     const [options, job] = parse(name, rest, rules.job);
     const acquisition = new Acquisition(this.#cluster, name, options, jobField(period, options));
-    const lease = await acquisition.run().catch((error) => (hasCode(error, "skipped") ? undefined : Promise.reject(error)));
+    const lease = await acquisition.run().catch((error) => {
+      if (!hasCode(error, "skipped")) throw error;
+    });
     if (!lease) return false;
-    lease.isUnstarted = true;
+    lease[internal].isUnstarted = true;
     await hold(lease, () => runJob(lease, job));
     return true;
   };
@@ -89,7 +93,7 @@ export class Client {
   };
 
   /** Yields the holders of a lock now and after each change, until the signal aborts. The result is only a hint. */
-  readonly watch = (name: string, options: { signal?: AbortSignal } = {}): AsyncGenerator<Holder[], void> => {
+  readonly watch = (name: string, options: Pick<LockOptions, "signal"> = {}): AsyncGenerator<Holder[], void> => {
     check("the name", name, rules.name);
     checkOptions(options, rules.watch);
     return this.#watch(name, options.signal);
@@ -115,12 +119,16 @@ export class Client {
       if (reply.index === index) continue;
       checkName(name, reply);
       index = reply.index;
-      yield reply.holders.map(({ host, label = "", shared = false, slot = 0 }: Reply) => ({ host, label, shared, slot }));
+      yield reply.holders.map(holderOf);
     }
   }
 }
 
 export const { lock, acquire, once, lead, watch, peek } = new Client();
+
+function holderOf({ host, label = "", shared = false, slot = 0 }: Reply): Holder {
+  return { host, label, shared, slot };
+}
 
 function variable(suffix: string): string {
   return process.env[`DMUTEX_API${suffix}`]?.trim() ?? "";
@@ -136,13 +144,13 @@ function parse<O extends object, T>(name: string, rest: Rest<O, T>, known: Recor
 
 /** Reports whether work has ended within its term. Its error is discarded after a loss or a request to step down. */
 async function serveTerm(lease: Lease, work: Work<unknown>, signal?: AbortSignal): Promise<boolean> {
-  const term = (lease.term = AbortSignal.any(signal ? [lease.stepDown, signal] : [lease.stepDown]));
+  const term = (lease[internal].term = AbortSignal.any(signal ? [lease.stepDown, signal] : [lease.stepDown]));
   let hasResigned = false;
   try {
     await hold(lease, () => Promise.try(work, lease).finally(() => (hasResigned = !lease.signal.aborted)));
   } catch (error) {
     const isAbort = error === term.reason || (error instanceof Error && error.cause === term.reason);
-    if (hasResigned || (signal?.aborted && !isAbort)) throw error;
+    if (hasResigned || (signal?.aborted && !isAbort && !hasCode(error, "not_held"))) throw error;
   }
   return hasResigned;
 }

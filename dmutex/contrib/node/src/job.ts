@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { readlinkSync } from "node:fs";
 import { hasCode, LockError } from "./errors.ts";
-import type { Lease } from "./lease.ts";
+import { internal, type Lease } from "./lease.ts";
 import type { JobOptions } from "./options.ts";
 import { now } from "./waiting.ts";
 
@@ -23,7 +23,8 @@ export function jobField(period: string, { attempts, retryDelay }: JobOptions): 
   const words = period.trim().split(/\s+/);
   const hasZone = words.length !== 1 && words.length !== 5; // A cron expression has five fields.
   const machine = zoneOf(() => readlinkSync("/etc/localtime"));
-  const own = (process.env.TZ === undefined ? machine : zoneOf(() => process.env.TZ)) ?? zoneOf(Temporal.Now.timeZoneId);
+  const named = process.env.TZ === undefined ? machine : zoneOf(() => process.env.TZ);
+  const own = named ?? zoneOf(Temporal.Now.timeZoneId);
   if (!hasZone && own && words[0] !== "ever") words.push(own);
   const others = [zoneOf(() => process.env.CRON_TZ), machine].filter((zone) => zone && !words.includes(zone));
   const job = {
@@ -36,7 +37,7 @@ export function jobField(period: string, { attempts, retryDelay }: JobOptions): 
 
 /** Runs a job that the agent has begun, and records its result. */
 export async function runJob(lease: Lease, job: (lease: Lease) => unknown): Promise<void> {
-  lease.isUnstarted = false;
+  lease[internal].isUnstarted = false;
   try {
     await job(lease);
   } catch (error) {
@@ -53,7 +54,7 @@ export async function runJob(lease: Lease, job: (lease: Lease) => unknown): Prom
 
 async function record(lease: Lease, result: object): Promise<void> {
   let end = now() + 600_000;
-  await lease.store("finish", { body: { ...result, now: wallClock() } }, (error) => {
+  await lease[internal].store("finish", { body: { ...result, now: wallClock() } }, (error) => {
     if (lease.stepDown.aborted) end = Math.min(end, now() + 10_000);
     return now() < end && !hasCode(error, "bad_request");
   });

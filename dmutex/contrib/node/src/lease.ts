@@ -5,6 +5,9 @@ import { hasCode, isTemporary, LockError } from "./errors.ts";
 import { check, checkOptions, rules } from "./options.ts";
 import { now, sleep, STEP } from "./waiting.ts";
 
+/** @internal The key of what only this package may use. */
+export const internal = Symbol("internal");
+
 /** The right to work under a lock. It renews itself until it is released or lost. */
 export class Lease implements AsyncDisposable {
   readonly name: string;
@@ -12,11 +15,12 @@ export class Lease implements AsyncDisposable {
   readonly id: string;
   /** The slot of a semaphore, from 1 to its limit. It is 0 without a limit. */
   readonly slot: number;
-  /** @internal The release removes the attempt of a job. */
-  isUnstarted = false;
-  /** @internal It replaces the loss as the source of signal. */
-  term?: AbortSignal;
-  #cluster: Cluster;
+  #internal = {
+    isUnstarted: false, // The release removes the attempt of a job.
+    term: undefined as AbortSignal | undefined, // It replaces the loss as the source of signal.
+    store: this.#store.bind(this),
+  };
+  #hasReportedLoss = false;
   #agent: Agent;
   #grant: Reply;
   #deadline: number;
@@ -33,7 +37,7 @@ export class Lease implements AsyncDisposable {
   /** @internal */
   constructor(cluster: Cluster, agent: Agent, name: string, grant: Reply, deadline: number) {
     [this.name, this.id, this.slot] = [name, grant.id, grant.slot ?? 0];
-    [this.#cluster, this.#agent, this.#grant, this.#deadline] = [cluster, agent, grant, deadline];
+    [this.#agent, this.#grant, this.#deadline] = [agent, grant, deadline];
     if (grant.step_down) this.#askToStepDown();
     const join = setTimeout(() => { // A lease that is released sooner needs no renewal.
       const renewed = { key: { lock: name, secret: grant.secret }, deadline, update: (result: Reply, sent: number) => {
@@ -46,6 +50,16 @@ export class Lease implements AsyncDisposable {
     this.#stopRenewing = () => clearTimeout(join);
   }
 
+  /** @internal */
+  get [internal]() {
+    return this.#internal;
+  }
+
+  /** @internal A function for redlock would take the lease for a signal, and never see its loss. */
+  get aborted(): never {
+    throw new TypeError("a lease is no signal: use lease.signal.aborted, or lease.check()");
+  }
+
   /** The fencing token, which exceeds those of all earlier leases of the lock or slot. */
   get token(): bigint {
     if (!this.#grant.token) throw new TypeError("a shared lease has no fencing token: acquire the lock exclusively");
@@ -55,7 +69,7 @@ export class Lease implements AsyncDisposable {
   /** Aborts when the lock is lost, with a LockError. Under lead, it also aborts when the term ends. */
   get signal(): AbortSignal {
     this.#checkDeadline();
-    return this.term ?? this.#lost.signal;
+    return this.#internal.term ?? this.#lost.signal;
   }
 
   /** Aborts when the holder should finish its work: at the request of an operator or the agent, or after a loss. */
@@ -72,15 +86,16 @@ export class Lease implements AsyncDisposable {
 
   /** Returns the durable value of an exclusive lock, which is empty if there is none. */
   async get(): Promise<Buffer> {
-    return Buffer.from((await this.store("value", { method: "GET" })).data, "base64");
+    if (!this.#grant.token || this.slot) throw new TypeError("only an exclusive lease has a value: use peek");
+    return Buffer.from((await this.#store("value", { method: "GET" })).data, "base64");
   }
 
   /** Stores the value of an exclusive lock, for ttl milliseconds or for good. Empty data deletes it. */
-  async set(data: string | Uint8Array, options: { ttl?: number } = {}): Promise<void> {
+  async set(data: string | Uint8Array, options: { ttl?: number | undefined } = {}): Promise<void> {
     check("the value", data, rules.data);
     checkOptions(options, rules.value);
     const body = { data: Buffer.from(data).toString("base64"), ttl_ms: options.ttl && Math.ceil(options.ttl) };
-    await this.store("value", { method: "PUT", body });
+    await this.#store("value", { method: "PUT", body });
   }
 
   /** Releases a lease from acquire, and rejects if it was lost before. Further calls have the same result. */
@@ -88,15 +103,21 @@ export class Lease implements AsyncDisposable {
     return (this.#releasing ??= this.#storing.then(() => this.#release()));
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.release();
+  /** Does not repeat a loss that the lease has thrown, because a SuppressedError would then hide its code. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    const isRepeated = this.#hasReportedLoss;
+    await this.release().catch((loss) => isRepeated || Promise.reject(loss));
   }
 
-  /** @internal Makes a numbered call after the earlier ones. By default, it is repeated for 20 s. */
-  store(verb: string, call: Partial<Call>, mayRepeat?: (error: unknown) => boolean): Promise<Reply> {
+  toJSON(): { name: string; id: string; slot: number; token: string | undefined } {
+    return { name: this.name, id: this.id, slot: this.slot, token: this.#grant.token };
+  }
+
+  /** Makes a numbered call after the earlier ones. By default, it is repeated for 20 s. */
+  #store(verb: string, call: Partial<Call>, mayRepeat?: (error: unknown) => boolean): Promise<Reply> {
     this.check();
     const result = this.#storing.then(async () => {
-      using _ = await this.#cluster.gates.enter("store", MAX_CALLS, Infinity, this.#lost.signal);
+      using _ = await this.#agent.gates.enter("store", MAX_CALLS, Infinity, this.#lost.signal);
       const end = now() + 20_000;
       mayRepeat ??= (error) => now() < end && hasCode(error, "no_agent", "closed", "overloaded", "out_of_order");
       for (let pause = STEP; ; pause = Math.min(2 * pause, 1000)) {
@@ -159,6 +180,7 @@ export class Lease implements AsyncDisposable {
 
   #throwIfLost(): void {
     this.#checkDeadline();
+    this.#hasReportedLoss = this.#lost.signal.aborted;
     this.#lost.signal.throwIfAborted();
   }
 
@@ -174,9 +196,10 @@ export class Lease implements AsyncDisposable {
     this.#hasEnded = true;
     clearTimeout(this.#expiry);
     const isLost = this.#lost.signal.aborted;
-    const body = { secret: this.#grant.secret, gave_up: isLost || undefined, unstarted: this.isUnstarted || undefined };
-    using _ = await this.#cluster.gates.enter("release", MAX_CALLS);
-    for (let isDone = false; !isDone; ) {
+    const unstarted = this.#internal.isUnstarted || undefined;
+    const body = { secret: this.#grant.secret, gave_up: isLost || undefined, unstarted };
+    using place = await this.#agent.gates.enter("release", MAX_CALLS, isLost ? now() + 1000 : this.#deadline);
+    for (let isDone = !place; !isDone; ) { // If no call succeeds, the lock expires.
       isDone = await this.#call("release", { body, timeout: isLost ? 1000 : 3000 }).then(() => true, async (error) => {
         // The work has ended before the deadline, so an expiry since then is harmless.
         if (hasCode(error, "not_held") && !["released", "unknown", "ttl"].includes(error.reason)) this.#lose(error);

@@ -3,38 +3,38 @@ import { inspect } from "node:util";
 
 export interface WaitOptions {
   /** Cancels the wait. The call then rejects with the signal's reason. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
   /** How many milliseconds to wait for the lock. 0 does not wait, and the default is no limit. */
-  timeout?: number;
+  timeout?: number | undefined;
   /** How many milliseconds others wait if this process dies. The default is the members' lease TTL. */
-  ttl?: number;
+  ttl?: number | undefined;
   /** Describes the holder to people and to followers. */
-  label?: string;
+  label?: string | undefined;
 }
 
 export interface LockOptions extends WaitOptions {
   /** Any number of shared callers may hold the lock at a time, or one exclusive caller. */
-  mode?: "exclusive" | "shared";
+  mode?: "exclusive" | "shared" | undefined;
   /** Makes the lock a semaphore with this many slots. */
-  limit?: number;
+  limit?: number | undefined;
 }
 
 export interface JobOptions extends WaitOptions {
   /** How many runs one period may have. The default is 3. */
-  attempts?: number;
+  attempts?: number | undefined;
   /** The milliseconds before the attempt after a failure. The default is 30,000, and each failure doubles it. */
-  retryDelay?: number;
+  retryDelay?: number | undefined;
 }
 
 export interface ClientOptions {
   /** Agents, separated by commas: the path of a socket, host:port, or a URL. The default is DMUTEX_API. */
-  api?: string;
+  api?: string | undefined;
   /** The API token. The default is DMUTEX_API_TOKEN. */
-  token?: string;
+  token?: string | undefined;
   /** A file with the API token. The default is DMUTEX_API_TOKEN_FILE. */
-  tokenFile?: string;
+  tokenFile?: string | undefined;
   /** A file with the CA of the agents, which turns on TLS. The default is DMUTEX_API_CA_FILE. */
-  caFile?: string;
+  caFile?: string | undefined;
 }
 
 /** A check of a value, and the advice if it fails. */
@@ -53,8 +53,11 @@ const lead = { signal, ttl: [range(200, 3_600_000), "200 to 3,600,000 millisecon
 
 export const rules = {
   name: line(1, 255),
-  period: [line(1, 255)[0], 'a string such as "daily", "15m" or "0 3 * * 1-5"'] as Rule,
-  work: [(v) => typeof v === "function" && !/Generator/.test(v.constructor.name), "a plain or async function"] as Rule,
+  period: [(v) => line(1, 255)[0](v) && /\S/.test(v as string), 'a string such as "daily", "15m" or "0 3 * * 1-5"'] as Rule,
+  work: [
+    (v) => typeof v === "function" && !/Generator/.test(v.constructor.name),
+    "a plain or async function, and put the options before it",
+  ] as Rule,
   data: [
     (v) => (typeof v === "string" || v instanceof Uint8Array) && Buffer.byteLength(v) <= 1024,
     "a string or a Uint8Array of at most 1,024 bytes",
@@ -73,7 +76,9 @@ export const rules = {
 };
 
 export function check(what: string, value: unknown, [isValid, advice]: Rule): void {
-  if (!isValid(value)) throw new TypeError(`${what} is ${inspect(value, { maxStringLength: 40 })}: use ${advice}`);
+  if (isValid(value)) return;
+  const shown = what.endsWith("token") ? "no string" : inspect(value, { maxStringLength: 40, depth: 0 });
+  throw new TypeError(`${what} is ${shown}: use ${advice}`);
 }
 
 export function checkOptions(options: object, known: Record<string, Rule>): void {

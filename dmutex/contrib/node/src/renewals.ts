@@ -75,7 +75,8 @@ class Batch {
     const timeout = wait + Math.min(Math.max(this.#validity / 2, OVERDUE), 10_000);
     let results: (Reply | Error)[];
     try {
-      const reply = await this.agent.call("/v1/renew", { body, timeout, signal: this.#stopped.signal, isRenewal: true });
+      const { signal } = this.#stopped;
+      const reply = await this.agent.call("/v1/renew", { body, timeout, signal, isRenewal: true });
       results = leases.map((_, i) => reply.leases[i].lease ?? errorOf(reply.leases[i].error));
     } catch (error) {
       results = leases.map(() => error as Error);
@@ -85,6 +86,7 @@ class Batch {
     const renewed = results.filter((result): result is Reply => !(result instanceof Error));
     this.#validity = Math.max(this.#validity, ...renewed.map((reply) => reply.valid_ms ?? 0));
     this.#extendedAt = sent + Math.min(...renewed.map((reply) => reply.extension_ms ?? 0));
-    this.#pollAt(renewed.length > 0 ? sent + this.#interval : now() + Math.max(this.#interval, Math.min(STEP, pace / 8)));
+    const retryAt = now() + Math.max(this.#interval, Math.min(STEP, pace / 8));
+    this.#pollAt(renewed.length > 0 ? sent + this.#interval : retryAt);
   }
 }

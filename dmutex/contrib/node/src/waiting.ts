@@ -23,17 +23,24 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return delay(Math.max(ms, 0), undefined, { signal }).catch(() => signal?.throwIfAborted());
 }
 
+/** Like setTimeout, but a timer that a blocked event loop has delayed waits one more second. Returns its cancel. */
+export function setLimit(callback: () => void, ms: number): () => void {
+  const due = now() + ms;
+  let timer = setTimeout(() => (now() > due + 4 * STEP ? (timer = setTimeout(callback, 1000)) : callback()), ms);
+  return () => clearTimeout(timer);
+}
+
 /** Waits for a promise until a reading of now(), and returns undefined if that comes first. */
 export async function until<T>(promise: Promise<T>, end: number, signal?: AbortSignal): Promise<T | undefined> {
   signal?.throwIfAborted();
   const { promise: limit, resolve, reject } = Promise.withResolvers<undefined>();
   const abort = (): void => reject(signal?.reason);
-  const timer = end - now() < 2 ** 31 ? setTimeout(resolve, Math.max(end - now(), 0), undefined) : undefined;
+  const cancel = end - now() < 2 ** 31 ? setLimit(() => resolve(undefined), Math.max(end - now(), 0)) : undefined;
   signal?.addEventListener("abort", abort);
   try {
     return await Promise.race([promise, limit]);
   } finally {
-    clearTimeout(timer);
+    cancel?.();
     signal?.removeEventListener("abort", abort);
   }
 }

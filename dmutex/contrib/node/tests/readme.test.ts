@@ -59,9 +59,10 @@ test("the type declarations", async () => {
     export const code: string = new LockError("busy", "").code;
     // @ts-expect-error
     await lock("a", { timeuot: 5 }, () => {});
+    export const forward = (signal?: AbortSignal) => lock("a", { signal }, () => {});
     // @ts-expect-error
-    await lock("a", (lease) => lease.store);`);
-  const types = ["--typeRoots", join(source, "node_modules/@types"), "--types", "node"];
+    export const value: number = await lock("a", (lease) => lease.get());`);
+  const types = ["--typeRoots", join(source, "node_modules/@types"), "--exactOptionalPropertyTypes"];
   const flags = ["--noEmit", "--strict", "--module", "nodenext", "--target", "esnext", ...types, "typed.ts"];
   assert.equal((await run(join(source, "node_modules/.bin/tsc"), flags).catch((error) => error)).stdout, "");
 });

@@ -30,6 +30,14 @@ test("a blocked event loop is not blamed on the agent", async () => {
   assert.equal(await waiting, "held");
 });
 
+test("a wait that a blocked event loop outlasts ends with the true reason", async () => {
+  await using _ = await acquire("outlasted");
+  const waiting = lock("outlasted", { timeout: 1500 }, assert.fail);
+  await sleep(300);
+  block(5000);
+  await assert.rejects(waiting, { code: "busy" });
+});
+
 test("a step of the wall clock ends no lease", async (t) => {
   await lock("clock", (lease) => {
     t.mock.method(Date, "now", () => 4e12);
@@ -45,6 +53,34 @@ test("a loss is hidden behind no result and no error", async () => {
     await assert.rejects(call((lease) => force(lease.name).then(() => Promise.reject(failure))), { ...lost, cause: failure });
     await assert.rejects(call((lease) => Promise.all([force(lease.name), sleep(9e6, null, { signal: lease.signal })])), lost);
   }
+});
+
+test("the loss of an outer lease cancels the wait for an inner one", async () => {
+  await using _ = await acquire("inner");
+  const nested = ({ signal }) => Promise.all([force("outer"), lock("inner", { signal, timeout: 20_000 }, assert.fail)]);
+  const began = performance.now();
+  await assert.rejects(lock("outer", nested), lost);
+  assert.ok(performance.now() - began < 20_000);
+});
+
+test("await using reports a loss once, with its code", async () => {
+  for (const work of [(lease) => lease.check(), () => {}]) {
+    await assert.rejects(async () => {
+      await using lease = await acquire("using", { ttl: 500 });
+      block(500);
+      work(lease);
+    }, lost);
+  }
+});
+
+test("a leader that is stopped after a loss returns", async () => {
+  const stop = new AbortController();
+  await lead("stopped", { signal: stop.signal }, async (lease) => {
+    await force("stopped");
+    stop.abort();
+    assert.throws(() => lease.aborted, /lease.signal.aborted/);
+    assert.match(JSON.stringify(lease), /"token":"\d+"/);
+  });
 });
 
 test("a signal cancels each kind of wait, and leaves the lock free", async () => {
@@ -100,7 +136,7 @@ test("a flood waits in the process, and shares its renewals", async () => {
   await Promise.all(leases.map((lease) => lease.release()));
   unsubscribe("net.client.socket", onSocket);
   unsubscribe("http.client.request.start", onRequest);
-  assert.ok(most > 0 && most < 200, `${most} connections`);
+  assert.ok(most > 0 && most < 3 * 128, `${most} connections`); // For acquisitions, releases and renewals.;
   assert.ok(perSecond > 0 && perSecond < 30, `${perSecond} renewals per second`);
   assert.ok(order.indexOf(100) < order.indexOf(900));
 });

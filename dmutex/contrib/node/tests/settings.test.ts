@@ -36,16 +36,22 @@ test("a wrong argument names its cure", async () => {
     [() => attempt({ api: "localhost:1", token: "t" }), /unencrypted/],
     [() => attempt({ api: "127.example.net:1", token: "t" }), /unencrypted/],
     [() => attempt({ api: ":1", token: "a b" }), /dmutex keygen/],
+    [() => attempt({ api: ":1", token: Buffer.from("secret") }), /token is no string/],
+    [() => attempt({ api: ":1", caFile: "/dev/null" }), /no certificate/],
+    [() => attempt({ api: " " }), /use host:port/],
     [() => attempt({ api: ":1", tokenFile: file("none") }), /cannot read/],
   ]) await assert.rejects(Promise.try(call), { name: "TypeError", message }, String(call));
 });
 
 test("a missing agent names its cure, also without a timeout", async () => {
+  const began = performance.now();
   await Promise.all([file("none.sock"), await freeAddress()].flatMap((api) => {
     const { lead, lock, peek, watch } = new Client({ api });
     const calls = [lock("a", assert.fail), lead("a", assert.fail), peek("a"), watch("a").next()];
+    calls.push(...Array.from({ length: 100 }, () => lock("a", assert.fail)));
     return calls.map((call) => assert.rejects(call, { code: "no_agent", message: /dmutex agent --dev.*DMUTEX_API/ }));
   }));
+  assert.ok(performance.now() - began < 50_000, "the callers of one lock do not fail one after the other");
 });
 
 test("a server that is no suitable agent is named", async () => {
