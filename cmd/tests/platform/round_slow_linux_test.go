@@ -79,7 +79,7 @@ type exception struct {
 
 // exceptions are those of "Platforms" and "Exceptions" in docs/understanding/GUARANTEES.md.
 var exceptions = []exception{
-	{"the command succeeded by itself", func(r *round, _ write) bool { return r.exitedByItself }},
+	{"outside the group of a command that succeeded", func(r *round, w write) bool { return r.exitedByItself && !w.inGroup }},
 	{"a forced unlock does not wait", func(r *round, w write) bool { return r.forced && !w.forceDone }},
 	{"outside the group, with dmutex lock and its guard both killed or paused", func(r *round, w write) bool {
 		return !w.inGroup && r.nextHolderAt.Sub(r.unsupervisedAt) < reactionTime
@@ -239,12 +239,27 @@ func (r *round) awaitNextHolder() {
 		r.logf("the agent keeps the lock, so all pauses end")
 		r.continueAll()
 	}
-	stall.SleepUntil(handoffLimit, r.nextHolderStarted)
+	stall.SleepUntil(handoffLimit, func() bool {
+		r.endBackgroundWork()
+		return r.nextHolderStarted()
+	})
 	if !r.nextHolderStarted() {
 		r.t.Fatalf("the next holder did not start; these processes are left: %+v", r.processes())
 	}
 	r.noteSupervision()
 	r.logf("the next holder has started")
+}
+
+// endBackgroundWork kills what a script that has succeeded has left in its group, and so keeps the lock.
+func (r *round) endBackgroundWork() {
+	if !r.exitedByItself {
+		return
+	}
+	for _, p := range r.processes() {
+		if p.group == r.command && p.name != "(lock-deadman)" {
+			_ = syscall.Kill(p.pid, syscall.SIGKILL)
+		}
+	}
 }
 
 // watch gives the processes that are left a chance to write, before and after all pauses end.
