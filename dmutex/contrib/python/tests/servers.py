@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -132,7 +133,8 @@ def test_gunicorn_hands_the_leadership_over(serve, tmp_path, flags, patch):
     server = serve("gunicorn", "-b", free_address(), "-w", "3", *flags, "app")
 
     def leaders():
-        return [int(line.split()[-1]) for line in server.output().splitlines() if line.startswith("leading in ")]
+        # Without a buffer, print writes each argument on its own, so another process can split the line.
+        return [int(pid) for pid in re.findall(r"leading in (\d+)\n", server.output())]
 
     def seconds_to_replace(old, pid, number):
         began = time.monotonic()
@@ -141,7 +143,7 @@ def test_gunicorn_hands_the_leadership_over(serve, tmp_path, flags, patch):
         return time.monotonic() - began
 
     def workers():
-        return {int(line.split()[-1]) for line in server.output().splitlines() if "Booting worker" in line}
+        return {int(pid) for pid in re.findall(r"Booting worker with pid: (\d+)", server.output())}
 
     until(lambda: leaders() and len(workers()) == 3, limit=60)
     time.sleep(1)  # A worker that is still booting has no signal handlers.
