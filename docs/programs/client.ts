@@ -8,9 +8,10 @@ async function call(name: string, verb: string, body: object, timeout = 3000): P
   const path = `/v1/locks/${encodeURIComponent(name).replaceAll(".", "%2E")}/${verb}`; // Rule 6
   const options = { ...agent, path, method: "POST", agent: false, signal: AbortSignal.timeout(timeout) };
   const sent = performance.now();
-  const reply: any = await new Promise((resolve, reject) =>
-    request(options, (response) => resolve(json(response))).on("error", reject).end(JSON.stringify(body)));
-  if (reply.code) throw Object.assign(new Error(reply.message), { code: reply.code });
+  const response: any = await new Promise((resolve, reject) =>
+    request(options, resolve).on("error", reject).end(JSON.stringify(body)));
+  const reply: any = await json(response);
+  if (response.statusCode !== 200) throw Object.assign(new Error("no agent has answered"), reply);
   if (reply.lock && reply.lock !== name) throw new Error("a proxy has decoded the name"); // Rule 6
   return { ...reply, deadline: sent + reply.valid_ms }; // Rule 1
 }
@@ -19,8 +20,8 @@ export async function lock(name: string, waitMs: number, work: (lease: any) => u
   const { secret, token } = await call(name, "acquire", { wait_ms: waitMs, token: true }, waitMs + 5000);
   let { deadline } = await call(name, "renew", { secret }); // Rule 2
   const lost = new AbortController();
-  const fail = (error: any) => { if (error.code === "not_held") lost.abort(error); };
-  const expire = () => { if (performance.now() > deadline - 20) fail({ code: "not_held" }); };
+  const fail = (error: any) => { if (error.code === "not_held" && error.reason !== "released") lost.abort(error); };
+  const expire = () => { if (!(performance.now() < deadline - 20)) fail({ code: "not_held" }); };
   const check = () => { expire(); lost.signal.throwIfAborted(); }; // Rule 4
   const extend = (reply: any) => { deadline = Math.max(deadline, reply.deadline); };
   const renewals = setInterval(() => call(name, "renew", { secret }).then(extend, fail), 250);

@@ -38,7 +38,7 @@ export class Acquisition {
     // The agent needs only the next few waiters of a lock. A call whose time ends here still asks for the reason.
     const next = mode === "shared" || this.#job ? MAX_CALLS : limit + 1;
     using _ = await this.#cluster.gates.enter(`${next} for ${this.#name}`, next, this.#end, signal);
-    const end = timeout > DAY ? Infinity : timeout > 0 ? this.#end : began + 1000; // A try outlasts a restart.
+    const end = timeout === Infinity ? Infinity : timeout > 0 ? this.#end : began + 1000; // A try outlasts a restart.
     const patience = { began, end, signal, silence: this.#job && JOB_AGENT_WAIT };
     try {
       return await this.#cluster.each("acquire", patience, async (turn) => {

@@ -16,6 +16,8 @@ export interface Call {
   headers?: Record<string, string | number>;
   /** The limit for the whole response. */
   timeout: number;
+  /** A field that every result of an agent has. */
+  needs?: string;
   signal?: AbortSignal;
   /** Renewals have connections of their own, which no flood of other calls can take. */
   isRenewal?: boolean;
@@ -90,7 +92,7 @@ export class Agent {
         response.on("data", (part: string) => (text += part).length > MAX_RESPONSE_BYTES && abort());
       });
       request.on("error", reject).end(call.body && JSON.stringify(call.body));
-      return this.#parse(...(await promise));
+      return this.#parse(call, ...(await promise));
     } catch (error) {
       if (error instanceof LockError) throw error;
       request?.destroy();
@@ -118,12 +120,13 @@ export class Agent {
     return { ...plain, ...tls, servername: isIP(hostname) || hostname.startsWith("[") ? "" : hostname };
   }
 
-  #parse({ statusCode, headers }: http.IncomingMessage, text: string): Reply {
+  #parse({ needs }: Call, { statusCode, headers }: http.IncomingMessage, text: string): Reply {
     if (text.includes("HTTPS server") && !text.startsWith("{")) {
       throw new LockError("tls", `the agent at ${this.address.text} requires TLS: write https:// before its address`);
     }
     const reply = text.trimStart().startsWith("{") ? JSON.parse(text) : undefined;
-    if (!reply || (statusCode !== 200 && typeof reply.code !== "string")) throw this.otherServer(statusCode);
+    const required = statusCode === 200 ? needs : "code";
+    if (!reply || (required && typeof reply[required] !== "string")) throw this.otherServer(statusCode);
     this.respondedAt = now();
     const { name, since, changes } = this.#node;
     if (typeof headers["agent-name"] === "string" && headers["agent-name"] !== name) {

@@ -41,6 +41,7 @@ export class Cluster {
   #lookup?: Promise<void>;
   #lookedUpAt = -Infinity;
   #failingSince = 0;
+  #respondedAt = -Infinity; // It includes the agents whose addresses are gone.
   #failure?: LockError; // Why the latest round has failed, if it has.
   #warning = "";
 
@@ -63,7 +64,7 @@ export class Cluster {
         "await their agent: wait longer, or make fewer calls at a time");
       const failure = await this.#round(place, signal, use);
       if (!(failure instanceof LockError)) return failure.result;
-      const respondedAt = Math.max(...this.#agents.map((agent) => agent.respondedAt));
+      const respondedAt = this.#noteResponses();
       const limit = silence ?? (respondedAt === -Infinity ? 2000 : Infinity);
       const left = (end < Infinity ? end : Math.max(began, respondedAt) + limit) - now();
       const isSlow = hasCode(failure, "too_slow");
@@ -114,8 +115,14 @@ export class Cluster {
     for (const at of found.filter(({ text }) => !kept.some((agent) => agent.address.text === text))) {
       kept.splice(Math.random() * (kept.length + 1), 0, new Agent(at, (reload) => this.#currentCredentials(reload)));
     }
+    this.#noteResponses();
     this.#agents = kept;
     this.#lookedUpAt = now();
+  }
+
+  /** Returns when any agent has last responded. */
+  #noteResponses(): number {
+    return (this.#respondedAt = Math.max(this.#respondedAt, ...this.#agents.map((agent) => agent.respondedAt)));
   }
 
   #currentCredentials(reload = false): Credentials {

@@ -103,7 +103,7 @@ export class Client {
   readonly peek = async (name: string): Promise<Buffer> => {
     check("the name", name, rules.name);
     const reply = await this.#cluster.each("peek", { end: now() + 1000 }, ({ agent }) =>
-      agent.call(`${lockPath(name)}/value`, { method: "GET", timeout: 3000 }));
+      agent.call(`${lockPath(name)}/value`, { method: "GET", timeout: 3000, needs: "data" }));
     checkName(name, reply);
     return Buffer.from(reply.data, "base64");
   };
@@ -113,7 +113,7 @@ export class Client {
       const reply = await this.#cluster.each("watch", { end: Infinity, signal }, (turn) => {
         if (index) turn.place[Symbol.dispose]();
         const path = `${lockPath(name)}/holders?index=${encodeURIComponent(index)}&wait_ms=${pollTime(turn)}`;
-        return turn.agent.call(path, { method: "GET", timeout: pollTime(turn) + SLACK, signal });
+        return turn.agent.call(path, { method: "GET", timeout: pollTime(turn) + SLACK, signal, needs: "index" });
       }).catch((error) => (signal?.aborted ? undefined : Promise.reject(error)));
       if (!reply) return;
       if (reply.index === index) continue;

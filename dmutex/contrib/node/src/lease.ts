@@ -20,7 +20,6 @@ export class Lease implements AsyncDisposable {
     term: undefined as AbortSignal | undefined, // It replaces the loss as the source of signal.
     store: this.#store.bind(this),
   };
-  #hasReportedLoss = false;
   #agent: Agent;
   #grant: Reply;
   #deadline: number;
@@ -103,10 +102,8 @@ export class Lease implements AsyncDisposable {
     return (this.#releasing ??= this.#storing.then(() => this.#release()));
   }
 
-  /** Does not repeat a loss that the lease has thrown, because a SuppressedError would then hide its code. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    const isRepeated = this.#hasReportedLoss;
-    await this.release().catch((loss) => isRepeated || Promise.reject(loss));
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
   }
 
   toJSON(): { name: string; id: string; slot: number; token: string | undefined } {
@@ -180,7 +177,6 @@ export class Lease implements AsyncDisposable {
 
   #throwIfLost(): void {
     this.#checkDeadline();
-    this.#hasReportedLoss = this.#lost.signal.aborted;
     this.#lost.signal.throwIfAborted();
   }
 

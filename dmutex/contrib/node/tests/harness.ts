@@ -54,10 +54,12 @@ export function script(text, env = {}, extension = "mjs") {
   return start(process.execPath, [path], { NO_COLOR: "1", ...env });
 }
 
+// The ports lie below those that the kernel assigns, and above those of the Go tests. Each test file has a hundred.
+let nextPort = 22_000 + (process.pid % 100) * 100;
 export async function freeAddress() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
+  const port = nextPort++;
+  const server = createServer().listen(port, "127.0.0.1");
+  if (await once(server, "listening").then(() => false, () => true)) return freeAddress();
   await once(server.close(), "close");
   return `127.0.0.1:${port}`;
 }

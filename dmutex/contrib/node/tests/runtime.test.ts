@@ -63,14 +63,15 @@ test("the loss of an outer lease cancels the wait for an inner one", async () =>
   assert.ok(performance.now() - began < 20_000);
 });
 
-test("await using reports a loss once, with its code", async () => {
-  for (const work of [(lease) => lease.check(), () => {}]) {
-    await assert.rejects(async () => {
-      await using lease = await acquire("using", { ttl: 500 });
-      block(500);
-      work(lease);
-    }, lost);
-  }
+test("await using reports a loss, even one that its block has caught", async () => {
+  const after = async (work) => {
+    await using lease = await acquire("using", { ttl: 500 });
+    block(500);
+    await work(lease);
+  };
+  await assert.rejects(after(() => {}), lost);
+  await assert.rejects(after((lease) => lease.set("a").catch(() => {})), lost);
+  await assert.rejects(after((lease) => lease.check()), ({ error }) => error.code === "not_held");
 });
 
 test("a leader that is stopped after a loss returns", async () => {
@@ -136,7 +137,7 @@ test("a flood waits in the process, and shares its renewals", async () => {
   await Promise.all(leases.map((lease) => lease.release()));
   unsubscribe("net.client.socket", onSocket);
   unsubscribe("http.client.request.start", onRequest);
-  assert.ok(most > 0 && most < 3 * 128, `${most} connections`); // For acquisitions, releases and renewals.;
+  assert.ok(most > 0 && most < 3 * 128, `${most} connections`); // For acquisitions, releases and renewals.
   assert.ok(perSecond > 0 && perSecond < 30, `${perSecond} renewals per second`);
   assert.ok(order.indexOf(100) < order.indexOf(900));
 });

@@ -9,7 +9,7 @@ import { dmutex, freeAddress, program, project, run, script, startCluster, until
 
 const { Client } = dmutex;
 const file = (name) => join(project, name);
-const attempt = (settings) => new Client(settings).lock("a", { timeout: 1 }, () => "held");
+const attempt = (settings) => new Client(settings).lock("a", { timeout: 0 }, () => "held");
 
 test("a wrong argument names its cure", async () => {
   const { lead, lock, once, watch } = new Client({ api: file("none.sock") });
@@ -52,6 +52,21 @@ test("a missing agent names its cure, also without a timeout", async () => {
     return calls.map((call) => assert.rejects(call, { code: "no_agent", message: /dmutex agent --dev.*DMUTEX_API/ }));
   }));
   assert.ok(performance.now() - began < 50_000, "the callers of one lock do not fail one after the other");
+});
+
+test("no call takes the response of another server for that of an agent", async () => {
+  const { lock: small } = await import("../../../../docs/programs/client.ts?" + (process.env.DMUTEX_API = await freeAddress()));
+  for (const [status, body] of [[200, "{}"], [502, '{"message":"Bad Gateway"}']]) {
+    const api = process.env.DMUTEX_API;
+    await using server = createServer((_, response) => response.writeHead(status, { connection: "close" }).end(body));
+    await event(server.listen(api.split(":")[1], "127.0.0.1"), "listening");
+    const { peek, watch } = new Client({ api });
+    await assert.rejects(peek("a"), { message: /another server/ });
+    await assert.rejects(watch("a").next(), { message: /another server/ });
+    let hasWorked = false;
+    await assert.rejects(small("a", 0, () => (hasWorked = true)));
+    assert.ok(!hasWorked);
+  }
 });
 
 test("a server that is no suitable agent is named", async () => {
@@ -110,6 +125,6 @@ test("TLS, and an API token that is replaced", async () => {
   await run(program, ["keygen", "--out", "token"]);
   save();
   agent.process.kill("SIGHUP");
-  await until(() => attempt(old).then(() => false, () => true));
+  await until(() => attempt(old).then(() => false, ({ code }) => code === "unauthorized"));
   assert.equal(await attempt(settings), "held");
 });

@@ -63,14 +63,15 @@ func TestFinishJobRetriesWhileTheLeaseLasts(t *testing.T) {
 	})
 }
 
-func TestPythonHasTheSameLimitsForAResult(t *testing.T) {
-	source, err := os.ReadFile("../../../contrib/python/src/dmutex/_session.py")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, limit := range map[string]time.Duration{"RESULT_PATIENCE": job.ResultPatience, "CLEANUP_TIME": CleanupTime} {
-		if want := fmt.Sprintf("\n%s = %v  #", name, limit.Seconds()); !strings.Contains(string(source), want) {
-			t.Errorf("_session.py lacks %q", want)
+func TestOtherLanguagesHaveTheSameLimitsForAResult(t *testing.T) {
+	for _, c := range []struct{ file, want string }{
+		{"python/src/dmutex/_session.py", fmt.Sprintf("\nRESULT_PATIENCE = %v  #", job.ResultPatience.Seconds())},
+		{"python/src/dmutex/_session.py", fmt.Sprintf("\nCLEANUP_TIME = %v  #", CleanupTime.Seconds())},
+		{"node/src/job.ts", fmt.Sprintf("let end = now() + %v_000;", job.ResultPatience.Seconds())},
+		{"node/src/job.ts", fmt.Sprintf("Math.min(end, now() + %v_000)", CleanupTime.Seconds())},
+	} {
+		if source, err := os.ReadFile("../../../contrib/" + c.file); !strings.Contains(string(source), c.want) {
+			t.Errorf("%s lacks %q (error: %v)", c.file, c.want, err)
 		}
 	}
 }
