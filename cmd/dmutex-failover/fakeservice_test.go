@@ -34,6 +34,7 @@ type fakeService struct {
 	latency      map[netip.Addr]time.Duration // The duration of each server's check.
 	failure      error                        // The error of a failed check.
 	blind        string                       // The site that cannot read the record.
+	silent       []string                     // The sites whose reads hang.
 	reads        int
 	writes       []string
 	writer       string // The site that is writing now.
@@ -175,7 +176,12 @@ func (b fakeBackend) check(ctx context.Context, addr netip.Addr) (err error) {
 	return err
 }
 
-func (b fakeBackend) read(context.Context) (current recordContents, err error) {
+func (b fakeBackend) read(ctx context.Context) (current recordContents, err error) {
+	var hangs bool
+	if b.locked(func() { hangs = slices.Contains(b.silent, b.name) }); hangs {
+		<-ctx.Done()
+		return current, ctx.Err()
+	}
 	b.locked(func() {
 		if b.name == b.blind {
 			err = errors.New("the DNS server does not answer")

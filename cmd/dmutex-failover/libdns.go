@@ -24,23 +24,28 @@ type providerRecord struct {
 	provider provider
 }
 
-func newProviderRecord(s *service, name, settings string) (record, error) {
+// serviceKey marks the context of a read with its service. libdns can only list a whole zone, but the
+// HTTP client of a provider may ask for less.
+type serviceKey struct{}
+
+// newProvider returns the provider that all services of a site share.
+func newProvider(name, settings string) (provider, error) {
 	p := map[string]provider{ // Add further providers from github.com/libdns here.
-		"cloudflare": new(cloudflare.Provider),
+		"cloudflare": &cloudflare.Provider{HTTPClient: newCloudflareClient()},
 	}[name]
 	if p == nil {
 		return nil, fmt.Errorf("provider %q is not built in: add it to libdns.go, or use exec", name)
 	}
-	decoder := json.NewDecoder(strings.NewReader(settings))
+	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(settings, "\ufeff")))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(p); err != nil {
 		return nil, fmt.Errorf("secret-file must contain the provider's settings as JSON: %w", err)
 	}
-	return &providerRecord{s, p}, nil
+	return p, nil
 }
 
 func (r *providerRecord) read(ctx context.Context) (current recordContents, err error) {
-	all, err := r.provider.GetRecords(ctx, r.service.Zone+".")
+	all, err := r.provider.GetRecords(context.WithValue(ctx, serviceKey{}, r.service), r.service.Zone+".")
 	for _, rr := range all {
 		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
 		a, isAddress := parsed.(libdns.Address)

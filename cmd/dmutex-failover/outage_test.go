@@ -14,8 +14,8 @@ func TestTheRecordIsUnchangedWhenAllServersFail(t *testing.T) {
 	withService(t, testConfig(), fourServers(), func(fake *fakeService) {
 		fake.failEverywhere(1, 2, 3, 4)
 		fake.expectWrites(30*time.Second, "")
-		if got := fake.decisions("kept"); got < 5 {
-			fake.t.Errorf("the sites logged %v warnings, want at least one from each of the 5 sites", got)
+		if got := fake.decisions("kept"); got == 0 {
+			fake.t.Error("no site has logged a warning")
 		}
 		fake.restore(1, 2, 3, 4)
 		fake.expectWrites(time.Minute, "")

@@ -12,9 +12,6 @@ import (
 )
 
 const (
-	// rereadInterval is how often a record is read while the sites' check results stay the same.
-	// Someone else may have changed the record.
-	rereadInterval = time.Minute
 	// opTimeout limits each of three operations: reading a record, waiting for its lock, and all
 	// work under that lock.
 	opTimeout = 30 * time.Second
@@ -51,6 +48,7 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 	var reconciled verdicts // The last verdicts that required no change.
 	var until time.Time     // The time at which the record must be read again.
 	var backoff time.Duration
+	var r reader
 	for all := range counts {
 		agreed := st.agreed(s, all)
 		upToDate := maps.Equal(agreed, reconciled) && time.Now().Before(until)
@@ -58,11 +56,11 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 			reconciled = agreed
 			continue
 		}
-		done, err := st.reconcile(ctx, s, agreed)
+		done, err := st.reconcile(ctx, s, &r, agreed)
 		reconciled = nil
 		if done {
 			reconciled = agreed
-			until = time.Now().Add(rereadInterval)
+			until = time.Now().Add(st.cfg.rereadInterval())
 		}
 		if err == nil || ctx.Err() != nil {
 			backoff = 0
@@ -74,77 +72,93 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 	}
 }
 
-// reconcile reads the record and, if a change is needed, applies it under the lock. It returns true
+// reconcile takes this site's turn with a record, and makes one change if that is needed. It returns true
 // if this site has nothing more to do for these verdicts.
-func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (bool, error) {
-	current, err := s.read(ctx)
-	if err != nil {
-		return false, err
-	}
-	c, due := plan(s, agreed, current)
-	if !due {
-		if addr, found := firstPublished(s, agreed, current, down); found {
-			st.recordDecision(s, "kept", "address", addr,
-				"why", "the address is down, but no other address in the record is agreed to be up")
+func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed verdicts) (done bool, err error) {
+	readTime := quickReadTime
+	if r.isSlow { // A site that cannot reach the DNS server must not hold the lock while it finds that out.
+		readTime = opTimeout
+		if _, err := r.read(ctx, s, readTime); err != nil {
+			return false, err
 		}
-		return true, nil
-	}
-	if st.cfg.dryRun {
-		st.recordDecision(s, "would "+string(c.action), "address", c.addr, "why", c.reason())
-		return true, nil
 	}
 	// Every site that agrees queues for the lock, so another site continues if the holder dies.
 	m := st.node.Mutex(s.lockName(),
-		dmutex.WithLabel(string(c.action)+" "+c.addr.String()),
 		dmutex.WithMaxWait(opTimeout),
 		dmutex.WithMaxHold(opTimeout),
 		dmutex.WithLongHold(),
 		dmutex.WithToken(),
 	)
-	return false, m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
-		return st.apply(ctx, lease, s, agreed, c)
+	err = m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
+		prefix := st.notePrefix(s, agreed)
+		if done, err = r.takeNote(ctx, lease, prefix); done || err != nil {
+			return err
+		}
+		current, err := r.read(ctx, s, readTime)
+		if err != nil {
+			return err
+		}
+		if c, due := plan(s, agreed, current); due && !st.cfg.dryRun {
+			if current, err = st.apply(ctx, lease, s, current, c); err != nil {
+				return err
+			}
+		}
+		if done = st.conclude(s, agreed, current); !done {
+			return nil
+		}
+		return r.leaveNote(ctx, lease, prefix)
 	})
+	return done, err
 }
 
-// apply makes a change, and must be called under the lock. The wait for the lock may have been
-// long, so apply first reads the record, checks the servers and counts the votes again. The votes,
-// which are the other sites' check results, are counted last so that they are recent.
-func (st *site) apply(ctx context.Context, lease *dmutex.Lease, s *service, agreed verdicts, c change) error {
-	skip := func(why string) error {
-		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
-		return nil
+// conclude reports whether this site will make no further change. It logs what then remains wrong.
+func (st *site) conclude(s *service, agreed verdicts, current recordContents) bool {
+	c, due := plan(s, agreed, current)
+	switch addr, isKept := firstPublished(s, agreed, current, down); {
+	case due && !st.cfg.dryRun:
+		return false
+	case due:
+		st.recordDecision(s, "would "+string(c.action), "address", c.addr, "why", c.reason())
+	case isKept:
+		st.recordDecision(s, "kept", "address", addr,
+			"why", "the address is down, but no other address in the record is agreed to be up")
 	}
-	read := async(func() (recordContents, error) { return s.read(ctx) })
+	return true
+}
+
+// apply makes a change to the record that was read under the lock, and returns the record afterward. The
+// wait for the lock may have been long, so apply first checks the servers and counts the votes again.
+// The votes, which are the other sites' check results, are counted last so that they are recent.
+func (st *site) apply(
+	ctx context.Context, lease *dmutex.Lease, s *service, current recordContents, c change,
+) (recordContents, error) {
+	skip := func(why string) (recordContents, error) {
+		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
+		return current, nil
+	}
 	confirmed := st.confirm(ctx, s, c.conditions)
 	token, err := lease.Token(ctx)
 	if err != nil {
-		return fmt.Errorf("get a fencing token: %w", err)
-	}
-	current, err := read()
-	if err != nil {
-		return err
-	}
-	if !c.isDue(s, agreed, current) {
-		return skip("the record has changed")
+		return current, fmt.Errorf("get a fencing token: %w", err)
 	}
 	if err := confirmed(); err != nil {
 		return skip(err.Error())
 	}
 	all, err := st.count(ctx)
 	if err != nil {
-		return err
+		return current, err
 	}
-	agreed = st.agreed(s, all)
+	agreed := st.agreed(s, all)
 	if !c.isDue(s, agreed, current) {
 		return skip("the votes have changed")
 	}
 	// Lease.Context reads the clock, so it detects a lease that expired while this process was
 	// paused.
 	if err := context.Cause(lease.Context()); err != nil {
-		return err
+		return current, err
 	}
 	if err := s.record.write(ctx, current, c, token); err != nil {
-		return fmt.Errorf("%s %s: %w", c.action, c.addr, err)
+		return current, fmt.Errorf("%s %s: %w", c.action, c.addr, err)
 	}
 	cause := c.conditions[0]
 	st.recordDecision(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
@@ -152,10 +166,10 @@ func (st *site) apply(ctx context.Context, lease *dmutex.Lease, s *service, agre
 	// Treat a write without effect as an error. Otherwise the sites would repeat it without a
 	// backoff.
 	if current, err = s.read(ctx); err == nil && c.isDue(s, agreed, current) {
-		return fmt.Errorf("%s %s: the write succeeded, but the record is unchanged", c.action, c.addr)
+		err = fmt.Errorf("%s %s: the write succeeded, but the record is unchanged", c.action, c.addr)
 	}
 	st.requestCount() // Another change may be due now.
-	return err
+	return current, err
 }
 
 // confirm starts a check of the server in each condition. It returns a function that waits for the

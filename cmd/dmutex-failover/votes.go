@@ -17,6 +17,8 @@ import (
 const (
 	// pollInterval is how often a site counts the votes if it is not notified of a new vote.
 	pollInterval = time.Second
+	// votesPerPoll is the number of votes above which that interval grows, so that the traffic does not.
+	votesPerPoll = 200
 	// votesLock is the shared lock through which the sites notify each other of new votes.
 	votesLock = "votes"
 )
@@ -97,8 +99,8 @@ func (st *site) vote(ctx context.Context, prefix, why string) (withdraw func()) 
 	}
 }
 
-// notifySites makes the other sites count a new vote at once. It holds votesLock as a reader until
-// their next poll would have found the vote anyway.
+// notifySites makes the other sites count a new vote at once. It holds votesLock as a reader for
+// long enough that no watch skips it.
 func (st *site) notifySites(ctx context.Context) {
 	// Ignore the error: without the notification, the vote only counts a little later.
 	_ = st.node.Mutex(votesLock, dmutex.WithShared()).Do(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
@@ -138,11 +140,12 @@ func (st *site) count(ctx context.Context) (votes, error) {
 	return all, nil
 }
 
-// countLoop collects the check results of all sites once a second, and after each requestCount.
+// countLoop collects the check results of all sites regularly, and after each requestCount.
 // Each channel holds only the latest count. The channels are closed when ctx ends.
 func (st *site) countLoop(ctx context.Context, counts []chan votes) {
+	interval := pollInterval * time.Duration(max(votesPerPoll, len(st.cfg.node.Peers)*st.cfg.addresses())) / votesPerPoll
 	for ctx.Err() == nil {
-		next := time.After(pollInterval)
+		next := time.After(interval)
 		// Ignore the error: a failed count has no votes, so this site changes no DNS record. The
 		// dmutex node already logs which members are unreachable.
 		all, _ := st.count(ctx)
@@ -165,7 +168,7 @@ func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 	}
 }
 
-// requestCount makes countLoop count again without waiting for the next second. It does not block.
+// requestCount makes countLoop count again without waiting for its next poll. It does not block.
 func (st *site) requestCount() {
 	select {
 	case st.recount <- struct{}{}:
