@@ -103,7 +103,8 @@ func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed ver
 				return err
 			}
 		}
-		if done = st.conclude(s, agreed, current); !done {
+		done = st.conclude(s, agreed, current)
+		if !done {
 			return nil
 		}
 		return r.leaveNote(ctx, lease, prefix)

@@ -47,7 +47,8 @@ func (r *reader) takeNote(ctx context.Context, lease *dmutex.Lease, prefix strin
 	err := lease.Update(ctx, func(v dmutex.Value) dmutex.Value {
 		note := string(v.Data)
 		isNew = strings.HasPrefix(note, prefix) && note != r.note && time.Since(r.readAt) < ownReadInterval
-		if r.note = note; isNew {
+		r.note = note
+		if isNew {
 			return v
 		}
 		return dmutex.Value{}

@@ -9,10 +9,9 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
-	"github.com/treequorum/dmutex/transport/mtls"
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/transport/x/tomlfile"
 )
 
 // readFile reads the settings in a TOML file. An unknown key is an error, because a misspelled
@@ -22,7 +21,7 @@ func readFile(path string) (map[string]input, error) {
 	if path == "" {
 		return map[string]input{}, nil
 	}
-	text, err := mtls.ReadFile(path)
+	text, err := tomlfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the configuration: %w", err)
 	}
@@ -101,25 +100,7 @@ func joinArray(array []any) (string, error) {
 	return strings.Join(items, ","), nil
 }
 
-// nearestSetting returns the setting whose name is most similar to text, or "" if none is similar.
-// It borrows the algorithm with which cobra suggests commands.
-func nearestSetting(text string) string {
-	const maxLength = 64 // The comparison takes quadratic time.
-	if text == "" || len(text) > maxLength {
-		return ""
-	}
-	var names cobra.Command
-	settingFlags().VisitAll(func(setting *pflag.Flag) {
-		names.AddCommand(&cobra.Command{Use: setting.Name, Run: func(*cobra.Command, []string) {}})
-	})
-	for edits := range max(1, len(text)/3) { // More edits could turn a short word into any other.
-		names.SuggestionsMinimumDistance = edits + 1
-		if near := names.SuggestionsFor(text); len(near) > 0 {
-			return near[0]
-		}
-	}
-	return ""
-}
+func nearestSetting(text string) string { return console.NearestFlag(settingFlags(), text) }
 
 // suggestVariable suggests a known environment variable that is similar to name. It returns "" if
 // there is none.

@@ -28,6 +28,9 @@ func newLogger(c *config, w io.Writer) *logrus.Logger {
 			DisableTimestamp: isJournal(w), // The journal records the time itself.
 		}
 	}
+	if isJournal(w) {
+		formatter = journalFormatter{formatter}
+	}
 	log := logrus.New()
 	log.SetOutput(w)
 	log.SetLevel(c.logLevel)
@@ -43,6 +46,16 @@ func newAsyncLogger(c *config, w io.Writer) (log *logrus.Logger, closeLog func()
 	log.SetFormatter(&asyncFormatter{Formatter: log.Formatter, out: out})
 	log.SetOutput(io.Discard)
 	return log, out.Close
+}
+
+// journalFormatter begins each line with its priority, which the journal removes; see sd-daemon(3).
+type journalFormatter struct{ logrus.Formatter }
+
+// Format implements [logrus.Formatter].
+func (f journalFormatter) Format(entry *logrus.Entry) ([]byte, error) {
+	priorities := [...]string{logrus.ErrorLevel: "<3>", logrus.WarnLevel: "<4>", logrus.InfoLevel: "<6>", "<7>"}
+	line, err := f.Formatter.Format(entry)
+	return append([]byte(priorities[min(max(entry.Level, logrus.ErrorLevel), logrus.DebugLevel)]), line...), err
 }
 
 // escapingFormatter escapes unprintable characters, and adds advice to errors. Log lines can

@@ -80,14 +80,14 @@ func TestAgentReportsToSystemd(t *testing.T) {
 	p.want(exitOK)
 }
 
-// The journal records the time of each line itself. Programs that a service starts inherit
+// The journal records the time of each line itself, and needs its priority. Programs that a service starts inherit
 // JOURNAL_STREAM, but they may write elsewhere.
 func TestLogInTheJournalHasNoTimestamps(t *testing.T) {
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, inodeOffset := range map[string]uint64{"level=": 0, "time=\"": 1} {
+	for want, inodeOffset := range map[string]uint64{"<6>level=info": 0, "time=\"": 1} {
 		journal, stderr, err := os.Pipe()
 		var stat unix.Stat_t
 		if err = errors.Join(err, unix.Fstat(int(stderr.Fd()), &stat)); err != nil {

@@ -100,7 +100,7 @@ func unitKeys(t testing.TB, text string) map[string]string {
 		case !ok || section == "":
 			t.Errorf("%q is not a valid line in a unit", line)
 		default:
-			if _, twice := keys[section+key]; twice {
+			if _, twice := keys[section+key]; twice && key != "ExecReload" { // systemd runs each of those.
 				t.Errorf("%s %s is set twice", section, key)
 			}
 			keys[section+key] = value

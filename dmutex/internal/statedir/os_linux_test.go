@@ -31,6 +31,16 @@ func TestRealDirectoryIsLocked(t *testing.T) {
 	wantOriginal(t, mustSave(t, disk, 1), 1)
 }
 
+func TestHugeStateFileIsNotRead(t *testing.T) {
+	disk := mustSave(t, NewOS(filepath.Join(t.TempDir(), "a")), 1)
+	if err := os.Truncate(disk.Path(StateFile), 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(disk, "a"); err == nil || !strings.Contains(err.Error(), "has 1073741824 bytes, so it is damaged") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 	root := t.TempDir()
 	disk, moved := mustSave(t, NewOS(filepath.Join(root, "a")), 1), NewOS(filepath.Join(root, "moved"))
