@@ -2,10 +2,25 @@ package leaseclock
 
 import (
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/windows"
 )
 
-// Now reads the clock on which leases expire. On Windows that is the time since boot, including
-// sleep, with a resolution of about 16 ms.
-func Now() time.Duration { return windows.DurationSinceBoot() }
+//nolint:gochecknoglobals // The functions of the system are looked up once.
+var (
+	kernel32       = windows.NewLazySystemDLL("kernel32.dll")
+	queryCounter   = kernel32.NewProc("QueryPerformanceCounter")
+	queryFrequency = kernel32.NewProc("QueryPerformanceFrequency")
+)
+
+// Now reads the clock on which leases expire. On Windows that is the performance counter, which includes
+// sleep. The tick count advances in steps of 16 ms, which exceed the allowance for drift of a short TTL.
+// See https://learn.microsoft.com/windows/win32/sysinfo/acquiring-high-resolution-time-stamps
+func Now() time.Duration {
+	var counter, frequency int64
+	// Neither call can fail on a supported version of Windows.
+	_, _, _ = queryCounter.Call(uintptr(unsafe.Pointer(&counter)))
+	_, _, _ = queryFrequency.Call(uintptr(unsafe.Pointer(&frequency)))
+	return time.Duration(counter/frequency)*time.Second + time.Duration(counter%frequency*int64(time.Second)/frequency)
+}

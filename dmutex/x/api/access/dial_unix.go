@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"runtime"
 	"syscall"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	// The pause after a full backlog doubles from the first value to the second.
 	firstBacklogPause = 10 * time.Millisecond
 	maxBacklogPause   = time.Second
+	// maxRefusalPause ends the retries after a refusal, which usually means that no agent runs.
+	maxRefusalPause = 16 * firstBacklogPause
 	// unmappedID is what a user namespace shows for a group that it does not know.
 	unmappedID = 65534
 )
@@ -31,7 +34,9 @@ func DialSocket(ctx context.Context, path string) (conn net.Conn, err error) {
 		if err = checkPath(path, checkPublicDir); err == nil {
 			conn, err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
-		if !errors.Is(err, syscall.EAGAIN) || !async.Sleep(ctx, pause) {
+		// macOS refuses a connection to a full backlog as if nobody listened; see listen(2).
+		mayBeFull := runtime.GOOS == "darwin" && errors.Is(err, syscall.ECONNREFUSED) && pause <= maxRefusalPause
+		if isFull := mayBeFull || errors.Is(err, syscall.EAGAIN); !isFull || !async.Sleep(ctx, pause) {
 			return conn, explainDial(path, err)
 		}
 	}

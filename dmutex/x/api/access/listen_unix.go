@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"syscall"
 
@@ -227,6 +228,11 @@ func listenPrivately(path string) (*net.UnixListener, error) {
 	defer func() { _ = file.Close() }() // The listener has its own descriptor.
 	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: path}); err != nil {
 		return nil, &fs.PathError{Op: "bind", Path: path, Err: err}
+	}
+	if runtime.GOOS == "darwin" { // There, a new file has the group of its directory; see open(2).
+		if err := os.Lchown(path, -1, os.Getegid()); err != nil {
+			return nil, err
+		}
 	}
 	if err := os.Chmod(path, 0o660); err != nil {
 		return nil, err
