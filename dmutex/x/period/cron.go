@@ -3,6 +3,7 @@ package period
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -19,6 +20,9 @@ const searchYears = 50
 // starBit is set in the fields of a cron.SpecSchedule that contain "*" without a step.
 const starBit = 1 << 63
 
+// openEndedDay matches the start of a step such as 1/2. Kubernetes ends it on Saturday, and the parser on Sunday.
+var openEndedDay = regexp.MustCompile(`(^|,)([0-6]|[[:alpha:]]{3})/`)
+
 // cronTicks are the ticks of a cron expression.
 type cronTicks struct{ spec *cron.SpecSchedule }
 
@@ -31,6 +35,7 @@ type cronField struct {
 // parseCron parses the five fields of a cron expression.
 func parseCron(expression string) (Period, error) {
 	texts := strings.Fields(strings.ReplaceAll(expression, "?", "*"))
+	texts[4] = openEndedDay.ReplaceAllString(texts[4], "$1$2-6/")
 	followsClock := texts[0][0] == '*' || texts[1][0] == '*'
 	debianOr := texts[2][0] != '*' && texts[4][0] != '*'
 	options := cron.LenientSteps // Like Debian's cron, accept a step that exceeds its range, such as */60.
