@@ -156,7 +156,8 @@ func (c *jobCall) read(ctx context.Context) (listed job.Listed, _ error) {
 func (c *jobCall) begin(ctx context.Context, lease *Lease) (wire.BeginResponse, error) {
 	held, stop := withEndOf(ctx, c.node.closing)
 	defer stop()
-	response, err := c.Begin(held, newProxyLease(lease), wire.BeginRequest{JobRequest: c.Request, Deferral: c.deferral})
+	request := wire.BeginRequest{JobRequest: c.Request, Deferral: c.deferral, IsTry: c.try}
+	response, err := c.Begin(held, newProxyLease(lease), request)
 	if response.Run {
 		return response, nil
 	}
@@ -191,7 +192,7 @@ func (c *jobCall) awaitRetry(response *wire.BeginResponse) error {
 	switch {
 	case response.Delay == 0:
 		return nil
-	case c.try:
+	case c.try && !response.IsHeadStart:
 		return c.deferredError()
 	}
 	c.progress.Notify(c.delay)

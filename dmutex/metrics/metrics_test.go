@@ -412,6 +412,23 @@ func TestValuesAreWritableWhileAMajorityCanWrite(t *testing.T) {
 	})
 }
 
+func TestDurationOfARunningJobGrows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, collectors := startCluster(t)
+		_, err := c.Node("n01").Mutex("job").DoOnce(t.Context(), dmutex.Schedule{Period: "daily"}, func(context.Context, *dmutex.Lease) error {
+			read(t, collectors[1])
+			time.Sleep(time.Minute)
+			if took := read(t, collectors[1])["dmutex_job_last_duration_seconds{job}"]; took < 60 || took > 61 {
+				t.Errorf("after a minute, the run has lasted for %v s", took)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 func TestJobIsExportedOnEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, collectors := startCluster(t)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
@@ -104,12 +106,38 @@ func TestOnlyARecordedFailureOfThePeriodDelaysAnAttempt(t *testing.T) {
 		time.Sleep(time.Until(time.Now().Truncate(5 * time.Minute).Add(5*time.Minute - 15*time.Second)))
 		want("at first", s.own, fail, 0)
 		time.Sleep(10 * time.Second)
-		want("in the next period", s.own, fail, 0)
+		want("in the next period", s.other, fail, 0)
 		s.want(s.own.Mutex("job").ForgetJob(s.ctx))
 		schedule.Period = "ever"
 		want("after ForgetJob", s.own, lose, 0)
 		want("after a lost lock", s.other, fail, 0)
 		want("after the first failure", s.Node("n03").Locker, nothing, 30*time.Second)
+	})
+}
+
+// The scheduler of a broken host is a little early, and no host waits for the lock (discoproject/disco#98).
+func TestBrokenHostDoesNotTakeEveryPeriod(t *testing.T) {
+	withAgent(t, func(t *testing.T, s *suite) {
+		try := func(host string, result error) error {
+			caller := client.New(client.Config{Token: suiteToken, Host: host, Dial: s.agent.dial})
+			defer caller.Close()
+			lease, err := caller.TryLock(s.ctx, "job", client.Options{Job: &wire.JobRequest{Period: "1m", Asked: time.Now()}})
+			if err != nil {
+				return err
+			}
+			return errors.Join(lease.FinishJob(s.ctx, result), lease.Unlock(s.ctx))
+		}
+		var succeeded []bool
+		for range 4 {
+			time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
+			broken := later(func() error { return try("broken", io.EOF) })
+			time.Sleep(500 * time.Millisecond)
+			succeeded = append(succeeded, try("healthy", nil) == nil)
+			<-broken
+		}
+		if !slices.Equal(succeeded, []bool{false, true, true, true}) {
+			t.Errorf("the successes are %v, want only the first to fail", succeeded)
+		}
 	})
 }
 

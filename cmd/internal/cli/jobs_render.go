@@ -35,9 +35,6 @@ func jobsText(list wire.JobList, prefix string, now time.Time) string {
 		}
 		notes.WriteString(midnightHint(j))
 	}
-	if list.Omitted > 0 {
-		notes.WriteString(line("and %d more; give a prefix to see them", list.Omitted))
-	}
 	return console.Table(rows) + notes.String()
 }
 

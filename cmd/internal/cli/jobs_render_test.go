@@ -30,7 +30,7 @@ func TestJobsText(t *testing.T) {
 	migration.Period, migration.Due = "ever", time.Time{}
 	prune := job("prune", run(status.JobUnknown, 1, ""))
 	prune.Due = began
-	list := wire.JobList{Omitted: 2, Jobs: []status.Job{
+	list := wire.JobList{Jobs: []status.Job{
 		job("backup", run(status.JobSucceeded, 1, "")), job("index", run(status.JobRunning, 1, "")), failed,
 		prune, overdue, migration,
 		{Name: "x", State: status.JobUnknown},
@@ -48,7 +48,6 @@ mail: attempt 2 of 2 began on h2 at 2026-03-04T03:00:07Z and failed after 12m0s 
 prune: attempt 1 of 2 began on h2 at 2026-03-04T03:00:07Z and lost its lock without a result
 report is overdue, because a whole period has passed without a new run; the latest one began on h2 at 2026-03-04T03:00:07Z and succeeded after 12m0s
 x has an unreadable record: run the same version on all nodes, or forget the job
-and 2 more; give a prefix to see them
 `, jobText(&failed, now): `
 mail: attempt 2 of 2 began on h2 at 2026-03-04T03:00:07Z and failed after 12m0s (exit status 1\x1b)
 period: daily UTC; attempts: 2; due: in 14h0m0s

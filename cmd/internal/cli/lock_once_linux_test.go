@@ -389,3 +389,39 @@ func TestJobFailsInsteadOfSkippingATickOfItsScheduler(t *testing.T) {
 		p.wantMessage("--once '" + line + " Asia/Tokyo'")
 	}
 }
+
+// The messages after --max-hold are true, also if the result is not recorded, and lead to a rerun.
+func TestMessagesOfAJobThatHangs(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	hang := func(name, stopTimeout string) *process {
+		return launch(t, api, "lock", name, "--once", "ever", "--max-hold", "1s", "--stop-timeout", stopTimeout, "--",
+			"sh", "-c", "trap 'echo told' TERM; while :; do sleep 0.1; done")
+	}
+	recorded, lost := hang("a b", "100ms"), hang("c", "1m")
+	lost.wantLine("told")
+	launch(t, api, "unlock", "c", "--force", "--yes").want(0)
+	if lost.status(); strings.Contains(lost.stderr.String(), "not retried") {
+		t.Errorf("a job without a record says %q", lost.stderr.String())
+	}
+	recorded.want(exitOverdue)
+	recorded.wantMessage("it is not retried in this period")
+	rerun := launch(t, api, "lock", "a b", "--once", "ever", "--", "true")
+	rerun.want(exitNoAttempts)
+	rerun.wantMessage("--attempts 2, or first run: dmutex jobs --forget 'a b'")
+	if text := shown(t, api, "status"); !strings.Contains(text, "a b has failed") || !strings.Contains(text, `To do: see "dmutex jobs"`) {
+		t.Errorf("dmutex status prints %q, want the failed job", text)
+	}
+}
+
+func TestMistakesInFlagsNameTheirCure(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"lock a --onse daily -- true": "did you mean --once?", "value a --set b --wait 25h": "at most a day",
+		"jobs --forget a --wait 2d": "at most a day",
+	} {
+		p := launch(t, "127.0.0.1:1", strings.Fields(line)...)
+		p.want(exitUsage)
+		p.wantMessage(want)
+	}
+}

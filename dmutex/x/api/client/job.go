@@ -4,13 +4,18 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
+
+// maxListed is the highest limit of a list.
+const maxListed = 10_000
 
 // CleanupTime limits each call that follows the work once the caller has been interrupted.
 const CleanupTime = job.CleanupTime
@@ -50,10 +55,34 @@ func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
 	return list.Jobs[0], nil
 }
 
-// Jobs lists the state and the latest run of the first 10,000 jobs whose names begin with prefix.
-// It acquires no lock, and blocks and fails like [Client.PeekValue].
+// Jobs lists the state and the latest run of all jobs whose names begin with prefix. It calls
+// [Client.JobPage] for each part. After an error, it returns the earlier parts.
 func (c *Client) Jobs(ctx context.Context, prefix string) (wire.JobList, error) {
-	return read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix))
+	all := wire.JobList{Jobs: []status.Job{}}
+	for q := (wire.JobQuery{Prefix: prefix, Limit: maxListed}); ; {
+		part, err := c.JobPage(ctx, q)
+		all.Jobs = append(all.Jobs, part.Jobs...)
+		q.After = part.Next
+		if err != nil || part.Next == "" {
+			all.Attention = problem.OfJobs(all.Jobs)
+			return all, err
+		}
+	}
+}
+
+// JobPage returns one part of the list of jobs. It acquires no lock, and blocks and fails like
+// [Client.PeekValue].
+func (c *Client) JobPage(ctx context.Context, q wire.JobQuery) (wire.JobList, error) {
+	query := url.Values{"prefix": {q.Prefix}, "after": {q.After}, "limit": {strconv.Itoa(q.Limit)}}
+	if q.Cached {
+		query.Set("cached", "")
+	}
+	list, err := read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?"+query.Encode())
+	if list.Omitted > 0 && list.Next == "" && !q.Cached {
+		return wire.JobList{}, status.CodeBadRequest.Errorf("the agent is too old to list more than %d jobs here: "+
+			"upgrade the agents before their callers, and roll the callers back first", q.Limit)
+	}
+	return list, err
 }
 
 // ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It

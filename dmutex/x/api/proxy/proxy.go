@@ -169,7 +169,7 @@ type Queries interface {
 	PeekValue(ctx context.Context, lock string) (status.Value, error)
 	ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error)
 	Job(ctx context.Context, lock string) (status.Job, error)
-	ListJobs(ctx context.Context, prefix string) ([]status.Job, error)
+	ListJobs(ctx context.Context, q wire.JobQuery) (wire.JobList, error)
 	ForceUnlock(ctx context.Context, lock string, r status.UnlockRequest) (wire.Forced, error)
 	RequestStepDown(ctx context.Context, lock string, r status.UnlockRequest) error
 }

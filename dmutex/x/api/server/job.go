@@ -3,8 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"net/url"
-	"slices"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -14,7 +12,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/logging"
-	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
 
 // This file implements the calls for jobs that run once. The agent keeps no state for a job,
@@ -95,46 +92,4 @@ func (s *Server) forget(ctx context.Context, name string, held proxy.Lease, _ *s
 	err := held.ForgetJob(ctx)
 	logWrite(callerOf(ctx).addTo(s.cfg.Log), name+" is due again, because a caller deleted its record", err)
 	return struct{}{}, err
-}
-
-// listJobs serves GET /v1/jobs.
-func (s *Server) listJobs(ctx context.Context, query url.Values) (list wire.JobList, _ error) {
-	limit, err := parseLimit(query)
-	if err != nil {
-		return list, err
-	}
-	jobs, err := s.readJobs(ctx, query)
-	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
-	if callerOf(ctx).statusOnly {
-		removeDetails(jobs)
-	}
-	list.Attention = problem.OfJobs(jobs)
-	list.Jobs, list.Omitted = truncate(jobs, limit)
-	return list, err
-}
-
-// removeDetails removes the texts that the runs have produced, because an error may contain a secret.
-func removeDetails(jobs []status.Job) {
-	for i := range jobs {
-		job := &jobs[i]
-		job.LastSuccess.Detail = ""
-		for k := range job.Runs {
-			job.Runs[k].Detail = ""
-		}
-	}
-}
-
-// readJobs reads the job that the parameter name selects, or all jobs without that parameter.
-func (s *Server) readJobs(ctx context.Context, query url.Values) ([]status.Job, error) {
-	if !query.Has("name") {
-		return s.cfg.Node.ListJobs(ctx, "")
-	}
-	if err := callerOf(ctx).require(access.RoleRead, query.Get("name")); err != nil {
-		return nil, err
-	}
-	job, err := s.cfg.Node.Job(ctx, query.Get("name"))
-	if job.Name == "" {
-		return []status.Job{}, err // A nil slice would be encoded as null.
-	}
-	return []status.Job{job}, nil
 }

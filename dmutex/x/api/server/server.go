@@ -94,6 +94,7 @@ type Server struct {
 	unadmitted   *permits // The new requests that the node has not admitted, by prefix.
 	pools        *pools
 	cache        *inspectionCache
+	jobs         jobCopy
 	liveness     liveness
 	socketIsLost atomic.Bool
 
@@ -116,6 +117,7 @@ func New(cfg Config) *Server {
 	s.unadmitted = newPermits(maxUnadmitted, cfg.Clock)
 	s.pools = newPools()
 	s.cache = newInspectionCache(cfg.Node)
+	s.jobs.turn = make(chan struct{}, 1)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
 	s.http = newLimitedServer(s.Handler(), func() int { return s.limits().conns }, cfg.Certificate, &s.cfg)

@@ -149,7 +149,7 @@ func (s *Server) getHistory(ctx context.Context, query url.Values, _ string) (wi
 // prefix of the caller's token.
 func selects(ctx context.Context, query url.Values, name string) bool {
 	return callerOf(ctx).scope.Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
-		strings.Contains(name, query.Get("match"))
+		wire.Matches(name, query.Get("match"))
 }
 
 func parseLimit(query url.Values) (int, error) {

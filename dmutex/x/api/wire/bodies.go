@@ -263,16 +263,6 @@ func (d *ExpectedData) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*[]byte)(d))
 }
 
-// JobList is the response to GET /v1/jobs.
-type JobList struct {
-	// Jobs are sorted by name.
-	Jobs []status.Job `json:"jobs"`
-	// Omitted is the number of further jobs that the limit has left out.
-	Omitted int `json:"omitted,omitempty"`
-	// Attention is a phrase that names the jobs that need attention, including omitted ones.
-	Attention string `json:"attention,omitempty"`
-}
-
 // ValueList is one page of a list of values. It is also the response to GET /v1/values.
 type ValueList struct {
 	// Values describes the values of the page, sorted by name. It can be empty even if Next is set.

@@ -64,6 +64,8 @@ type BeginRequest struct {
 	Unused []string `json:"unused,omitempty"`
 	// Patience is how much longer the caller waits. If it outlasts a delay, the record lists the caller.
 	Patience time.Duration `json:"-"`
+	// IsTry reports that the caller does not wait for the lock, but lets other hosts go first.
+	IsTry bool `json:"-"`
 }
 
 // SetPeriod sets Period and the fields about time zones, for a caller in this process.
@@ -113,6 +115,8 @@ type BeginResponse struct {
 	Deferral string `json:"deferral,omitempty"`
 	// Delay is how long a deferred caller waits. It may be zero.
 	Delay status.Duration `json:"delay_ms,omitempty"`
+	// IsHeadStart reports that the delay precedes the first attempt of the period, so that a try waits too.
+	IsHeadStart bool `json:"-"`
 	// Warning describes a clock, a time zone or another period that may have affected the decision. It
 	// is usually empty.
 	Warning string `json:"warning,omitempty"`
@@ -124,6 +128,8 @@ func (r *BeginResponse) Reason() string {
 	switch {
 	case r.Deferral == "":
 		return fmt.Sprint("skipped, because an earlier run ", r.Last)
+	case r.IsHeadStart:
+		return fmt.Sprintf("deferred for %v to let other hosts go first, because its previous run %v", r.Delay, r.Last)
 	case r.Delay == 0:
 		return fmt.Sprintf("deferred to let other hosts go first, because attempt %d %v", r.Last.Attempt, r.Last)
 	}
