@@ -14,9 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp"
-	"github.com/chromedp/chromedp/kb"
-
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
@@ -166,6 +163,7 @@ func testKilled(t testing.TB, p *tab, f *fleet.Fleet) {
 	if took := time.Since(began); took > promised {
 		stall.Timing(t).Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
 	}
+	p.shows("#notices", `To do: check your connection to c, and run "dmutex status" there`)
 	p.await("it says for how long", `/This data is [1-9]\d*s old/.test(document.querySelector("#health-more").innerText)`)
 }
 
@@ -279,8 +277,7 @@ func TestTimelineWithoutARecord(t *testing.T) {
 			{"a", limited, "the agent has not sent its events"},
 		} {
 			p := open(t, browser, f.Page(visit.agent), wide, high)
-			p.await("it wants the API token", `document.activeElement.id === "token"`)
-			p.do(chromedp.SendKeys("#token", visit.token+kb.Enter))
+			p.signIn(visit.token)
 			p.laneMatches("lock team/<b>x", `^held by \S+ \(<img src=x>\) for \w+, so far$`)
 			p.await("only the admin sees all locks", fmt.Sprintf(`document.body.innerHTML.includes("secret") === %v`, visit.token == admin))
 			p.shows("#timeline-note", visit.note)

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -20,7 +21,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-var screenshots = flag.String("screenshots", "", "write a picture of each page of the site into this `directory`")
+var screenshots = flag.String("screenshots", "", "write pictures of the site and of a crowded status page into this `directory`")
 
 const (
 	repository = "../../.."
@@ -48,7 +49,17 @@ func TestSite(t *testing.T) {
 				p.screenshot()
 			})
 		}
-		for word, guide := range map[string]string{"cron": "recipes/CRON", "fencing": "understanding/FENCING"} {
+		t.Run(screen.name+"/headings", func(t *testing.T) { s.checkHeadingsBelowDiagrams(t, browser, screen) })
+		t.Run(screen.name+"/settings", func(t *testing.T) {
+			p := screen.open(t, browser, s.url+siteBase+"docs/reference/"+"SETTINGS.html")
+			if !p.is(`(({scrollWidth, clientWidth}) => scrollWidth <= clientWidth)(document.querySelector(".vp-doc table"))`) {
+				t.Error("the table has a hidden column")
+			}
+		})
+		for word, guide := range map[string]string{
+			"cron": "recipes/CRON", "fencing": "understanding/FENCING", "what is a fencing token": "understanding/FENCING",
+			"75": "reference/EXIT-STATUS", "exit 70": "reference/EXIT-STATUS", "how do I elect a leader": "recipes/LEADER",
+		} {
 			t.Run(screen.name+"/search-"+word, func(t *testing.T) {
 				p := screen.open(t, browser, s.url+siteBase)
 				p.search(word, siteBase+"docs/"+guide+".html")
@@ -152,6 +163,25 @@ func (s site) checkLinks(p *tab) {
 	}
 }
 
+// checkHeadingsBelowDiagrams follows a link to the first heading after the last diagram of each page.
+func (s site) checkHeadingsBelowDiagrams(t *testing.T, browser chromium, screen screen) {
+	heading, checked := regexp.MustCompile(`(?s).*class="diagram".*?<h[23] id="([^"]+)"`), 0
+	for _, page := range s.pages {
+		content, _ := s.read(page)
+		if found := heading.FindStringSubmatch(content); found != nil {
+			checked++
+			t.Run(path.Base(page), func(t *testing.T) {
+				p := screen.open(t, browser, s.url+siteBase+page+"#"+found[1])
+				p.checkPicturesAndLayout()
+				p.await("the heading is on the screen", isOnScreen(`[id="`+found[1]+`"]`))
+			})
+		}
+	}
+	if checked == 0 {
+		t.Error("no page has a heading below a diagram")
+	}
+}
+
 // search types a word into the search box, and checks that one of the first results is in a page.
 func (p *tab) search(word, page string) {
 	p.t.Helper()
@@ -159,8 +189,10 @@ func (p *tab) search(word, page string) {
 	p.text(`document.querySelector("#local-search button").click()`)
 	p.await("the search box has the focus", `document.activeElement.id == "localsearch-input"`)
 	p.keys(word)
-	p.await("there are results for "+word, fmt.Sprintf(
-		`[...document.querySelectorAll(".result mark")].some((mark) => mark.innerText.toLowerCase() == %s)`, quote(word)))
+	p.await("there are results for "+word, `document.querySelector("a.result")`)
+	// The list follows the last key after a pause, and the marks follow the list.
+	p.text(`new Promise((resolve) => { let timer; const wait = () => { clearTimeout(timer); timer = setTimeout(resolve, 1000); };
+		new MutationObserver(wait).observe(document.querySelector(".results"), {childList: true, subtree: true}); wait(); })`)
 	results := p.text(fmt.Sprintf(`[...document.querySelectorAll("a.result")].slice(0, %d).map((a) => a.pathname)`, first))
 	if !strings.Contains(results, page) {
 		p.t.Errorf("the first results for %q are %s, want %s among them", word, results, page)
@@ -185,6 +217,11 @@ func (p *tab) reportConsoleErrors() {
 // screenshot writes a picture of the whole page, if the flag -screenshots is set.
 func (p *tab) screenshot() {
 	p.t.Helper()
+	p.screenshotAs(strings.ReplaceAll(p.t.Name(), "/", "-"))
+}
+
+func (p *tab) screenshotAs(name string) {
+	p.t.Helper()
 	if *screenshots == "" {
 		return
 	}
@@ -192,7 +229,7 @@ func (p *tab) screenshot() {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(*screenshots, strings.ReplaceAll(p.t.Name(), "/", "-")+".png"), shot, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(*screenshots, name+".png"), shot, 0o644); err != nil {
 		p.t.Fatal(err)
 	}
 }

@@ -1,17 +1,21 @@
 // Renders the snapshots of the feed, and handles user input.
 
-import { make, setText, sync } from "./dom.js";
+import { Clocks } from "./clocks.js";
+import { cells, make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, attemptText, callerText, configurationText, count, detailsText, dueText, healthText, holderName, hostOf, isOnAgent, kindText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { Jobs } from "./jobs.js";
 import { arrange } from "./lanes.js";
+import { showLeases, showRuns } from "./record.js";
+import { addressOf, bestMatch, readAddress } from "./search.js";
 import { Timeline } from "./timeline.js";
 
-const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
+const MAX_LOCKS = 100; // the number of rows in the table of locks
+const MAX_FETCHED = 2000; // the number of locks whose holders the timeline knows
 const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
-const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
+const FEW_LOCKS = 9; // With fewer locks and jobs, the search field is hidden.
 const FEW_EVENTS = 6; // the number of events that are shown at first
-const MAX_RUNS = 8; // the number of earlier runs in the record of a job
 const MAX_EVENTS = 1000;
 const DEBOUNCE = 300; // ms between the last keystroke and the search
 const ANNOUNCE_INTERVAL = 3000; // ms
@@ -24,62 +28,40 @@ const $ = (id) => document.getElementById(id);
 const drawing = new Drawing($("tree"));
 const timeline = new Timeline($("timeline"));
 const feed = new Feed({ snapshot, state: showHealth });
+const clocks = new Clocks();
+const jobs = new Jobs($("jobs-part"), feed, clocks);
 
 let shown = null; // the snapshot on the page
 let shownAt = 0; // when that snapshot came
-let laneNames = []; // the locks that have a lane
-let crowded = false; // whether the timeline omits locks
+let plan = null; // what the timeline shows
 let selected = ""; // the lock that the URL selects
 let refused = ""; // the error with which the agent rejected the selected name
+let selectedRuns = []; // the runs of the selected job
+let mustReveal = false; // whether the details have yet to scroll into view
 let eventLimit = FEW_EVENTS;
 let announced = ""; // the last announcement for screen readers
 let announcedAt = -ANNOUNCE_INTERVAL;
-const clocks = new Map(); // element → { ms, at, write }: a duration that keeps counting
-
-// ---- Helpers
-
-// setClock shows a duration that keeps counting up from the value that the agent reported. It uses the
-// monotonic clock, because the browser's wall clock may be wrong.
-function setClock(e, ms, write = duration) {
-  clocks.set(e, { ms, at: performance.now(), write });
-  setText(e, write(ms));
-}
-
-function setPlain(e, text) {
-  clocks.delete(e);
-  setText(e, text);
-}
-
-function cells(tag, ...classes) {
-  const row = make("tr");
-  classes.forEach((c, i) => {
-    const cell = make(i === 0 ? tag : "td", c);
-    if (tag === "th" && i === 0) cell.scope = "row";
-    row.append(cell);
-  });
-  return row;
-}
 
 // ---- Selection
 
-function readAddress() {
-  const text = location.hash;
-  if (!text.startsWith("#lock=")) return "";
-  try {
-    return decodeURIComponent(text.slice("#lock=".length));
-  } catch {
-    return text.slice("#lock=".length);
-  }
-}
-
-const addressOf = (name) => "#lock=" + encodeURIComponent(name);
+const searched = () => $("filter").value.trim();
 
 function query() {
-  const q = { limit: MAX_LOCKS };
+  const q = { limit: MAX_FETCHED };
   if (selected && !refused) q.lock = selected;
-  const part = $("filter").value;
-  if (part) q.match = part;
+  if (searched()) q.match = searched();
   return q;
+}
+
+// openMatch selects the best match among the locks in use, the jobs and the timeline. Without a match, the text
+// is the name of a free lock.
+async function openMatch() {
+  const match = searched();
+  const [cluster, list] = await Promise.all([feed.get("v1/cluster?cached&" + new URLSearchParams({ limit: MAX_FETCHED, match })), jobs.list(match)]);
+  const known = [...(cluster?.locks ?? shown.locks), ...(list?.jobs ?? []), ...(past?.spans.filter((span) => span.kind === "lease") ?? [])];
+  if (match !== searched()) return;
+  mustReveal = true;
+  location.hash = addressOf(bestMatch(known.map(({ name }) => name), match) ?? match);
 }
 
 function choose() {
@@ -87,10 +69,14 @@ function choose() {
   if (name === selected && shown) return;
   selected = name;
   refused = "";
+  selectedRuns = [];
+  mustReveal = name !== "";
   if (shown) {
     shown = { ...shown, lock: undefined };
     showLocks(shown);
+    showTimeline();
     showLock(shown);
+    fetchSelectedRuns();
   }
   feed.open(query());
 }
@@ -102,6 +88,7 @@ function snapshot(s) {
     for (const list of ["holders", "waiters", "missing", "needed", "quorum", "bypassed"]) if (lock) lock[list] ??= [];
   }
   s.omitted ??= 0;
+  s.lock ??= s.locks.find((lock) => lock.name === selected); // The feed omits the selection while the agent is busy.
   for (const place of s.tree) {
     const member = s.members.find((m) => m.name === place.name);
     place.state = member && stateOf(member);
@@ -120,10 +107,10 @@ function snapshot(s) {
   setText($("lease"), s.lock?.holders.length === 1 ? "Lease ID: " + printable(s.lock.holders[0].lease_id) : "");
   drawing.show(s);
   showLocks(s);
-  showLock(s);
   showMembers(s);
   showHealth();
   showTimeline();
+  showLock(s);
   if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
   if (isBack || document.hidden) fetchJobs();
 }
@@ -152,8 +139,8 @@ function showLocks(s) {
     const [node, label] = row.cells[1].children;
     setText(node, h || lock.available ? holderName(h) : UNKNOWN);
     setText(label, (h ? callerText(h) : "") + (more > 0 ? `; and ${count(more, "more holder", "more holders")}` : ""));
-    if (h) setClock(row.cells[2], h.since_ms);
-    else setPlain(row.cells[2], "");
+    if (h) clocks.set(row.cells[2], h.since_ms);
+    else clocks.setPlain(row.cells[2], "");
     if (i > 0) return;
     const [link, bad] = row.cells[0].children;
     if (lock.name === selected) link.setAttribute("aria-current", "true");
@@ -161,21 +148,22 @@ function showLocks(s) {
     setText(bad, lock.available ? "" : "cannot be acquired");
     setText(row.cells[3], some(lock.waiters.map((w) => w.host), lock.waiting));
   };
-  sync($("locks").tBodies[0], s.locks.flatMap(rowsOf), (r) => r.key, fresh, update);
+  sync($("locks").tBodies[0], s.locks.slice(0, MAX_LOCKS).flatMap(rowsOf), (r) => r.key, fresh, update);
   $("locks").hidden = s.locks.length === 0;
-  $("search").hidden = s.locks.length + s.omitted < FEW_LOCKS && !crowded && !$("filter").value;
+  const isCrowded = s.locks.length + jobs.total >= FEW_LOCKS || plan?.omittedLocks > 0;
+  $("search").hidden = !isCrowded && !$("filter").value;
   setText($("locks-note"), locksNote(s));
 }
 
 function locksNote(s) {
   const notes = [];
-  const part = $("filter").value;
+  const part = searched();
   if (s.no_quorum) {
     notes.push(`The holders of ${s.locks.length ? "other " : ""}locks are ${UNKNOWN}`);
   } else if (s.locks.length === 0) {
     notes.push(part ? `No lock in use has “${printable(part)}” in its name` : "Nobody holds a lock");
   }
-  const more = s.omitted;
+  const more = s.omitted + Math.max(0, s.locks.length - MAX_LOCKS);
   if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; search for part of a name`);
   else if (s.truncated) notes.push("There are more locks than are shown; search for a name");
   if (s.locks.some((l) => l.holders.some((h) => !h.holds))) {
@@ -193,10 +181,13 @@ function showLock(s) {
   const why = refused || (lock ? whyNot(lock) && `${name} ${whyNot(lock)}` : "");
   $("lock-why").hidden = !why;
   setText($("lock-why"), printable(why));
-  setText($("lock-note"), lock || refused ? "" : "Querying the members …");
-  if (!lock) return;
-  showHolders(lock);
-  showWaiters(lock);
+  const pending = feed.isBusy ? "This lock is not in the list, and other pages keep the agent too busy to query it" : "Querying the members …";
+  setText($("lock-note"), lock || refused ? "" : pending);
+  if (lock) showHolders(lock);
+  if (lock) showWaiters(lock);
+  if (!mustReveal) return;
+  $("lock-part").scrollIntoView({ block: "nearest" });
+  mustReveal = !lock && !refused && !feed.isBusy; // The section is about to grow.
 }
 
 // terms fills a description list. It reuses the elements as long as the terms stay the same.
@@ -209,8 +200,8 @@ function terms(list, items) {
   items.forEach(([, value, isTime], i) => {
     const e = list.children[2 * i + 1];
     e.classList.toggle("first", i === 0);
-    if (isTime) setClock(e, value);
-    else setPlain(e, value);
+    if (isTime) clocks.set(e, value);
+    else clocks.setPlain(e, value);
   });
 }
 
@@ -240,7 +231,7 @@ function showCallers(table, callers, key, name) {
     const [node, label, since] = row.cells;
     setText(node, name(caller));
     setText(label, callerText(caller) || "-");
-    setClock(since, caller.since_ms);
+    clocks.set(since, caller.since_ms);
   };
   sync(table.tBodies[0], callers, key, () => cells("td", "name", "", "num"), update);
   table.hidden = callers.length === 0;
@@ -332,7 +323,7 @@ function showEvent(item, e) {
   item.className = e.warning ? "warning" : "";
   setText(what, printable(e.summary));
   setText(times, e.count > 1 ? "×" + e.count : "");
-  setClock(age, e.age_ms, ago);
+  clocks.set(age, e.age_ms, ago);
   setText(item.querySelector("p"), printable(e.text));
 }
 
@@ -340,16 +331,16 @@ function showTimeline() {
   if (!shown || document.hidden) return;
   const now = performance.now();
   const current = feed.kind === "live" && !feed.problem(now);
-  const plan = arrange({
+  plan = arrange({
     history: past && { ...past, age: now - past.at, current: current && now - past.at < HISTORY_LATE },
     cluster: { locks: shown.locks, age: now - shownAt, current },
-    runs: finishedRuns(),
+    runs: jobs.finishedRuns(),
     selected,
-    filter: $("filter").value,
+    filter: searched(),
   });
   timeline.show(plan, hostOf(shown.members.map((m) => m.name)), whyNoRecord());
-  laneNames = plan.locks.map((lane) => lane.name);
-  crowded = plan.omittedLocks > 0;
+  showLeases($("leases"), plan.locks.find((lane) => lane.name === selected)?.leases ?? []);
+  showRuns($("runs"), selectedRuns, (time) => feed.ageOf(time));
 }
 
 function whyNoRecord() {
@@ -359,76 +350,33 @@ function whyNoRecord() {
 
 // ---- Jobs
 
-let records = new Map(); // the name of a job → { runs, complete }
-let attention = ""; // the agent's phrase about the jobs that need attention
-
-// finishedRuns returns the recorded runs that have ended, with times relative to now.
-function finishedRuns() {
-  const hasEnded = (run) => !isOpen(run);
-  return [...records].flatMap(([name, { runs }]) =>
-    runs.filter(hasEnded).map((run) => ({ name, host: run.host, state: run.state, to: run.took_ms - feed.ageOf(run.began) })));
-}
-
-// fetchRuns updates the records. A list of jobs has only the latest run of each, so fetchRuns asks for
-// the earlier runs of each job that has a lane and has run again.
-async function fetchRuns(jobs) {
-  const recordOf = ({ name, runs: [run] }) => {
-    const old = records.get(name);
-    const earlier = old?.runs.filter((other) => other.began !== run.began) ?? [];
-    return { runs: [run, ...earlier.slice(0, MAX_RUNS)], complete: old?.complete && old.runs[0].began === run.began };
-  };
-  records = new Map(jobs.filter((job) => job.runs).map((job) => [job.name, recordOf(job)]));
-  showTimeline();
-  for (const name of laneNames.filter((lane) => records.has(lane) && !records.get(lane).complete)) {
-    const runs = (await feed.get("v1/jobs?name=" + encodeURIComponent(name)))?.jobs[0]?.runs;
-    if (runs) records.set(name, { runs, complete: true });
-  }
-}
-
-// fetchJobs shows the latest run of each job. The section stays hidden while there is no job. A hidden
-// page fetches the jobs with each of its rare snapshots, because its title depends on them.
+// fetchJobs refreshes all that the page shows of jobs. A hidden page calls it with each of its rare snapshots,
+// because its title depends on them.
 async function fetchJobs() {
-  if (feed.kind !== "live") return;
-  const answer = shown?.no_quorum ? null : await feed.get("v1/jobs?limit=" + MAX_LOCKS);
-  if (!answer) {
-    setText($("jobs-note"), "This list may be out of date, because the members did not answer");
-    return;
-  }
-  const update = (row, job) => {
-    const [name, state, host, began, took, due] = row.cells;
-    const run = job.runs?.[0]; // An unreadable record has no runs.
-    setText(name.firstChild, printable(job.name));
-    setText(state.firstChild, job.state);
-    state.firstChild.className = isOpen(job) || job.state === "succeeded" ? "" : "bad";
-    setText(state.lastChild, printable(attemptText(job)));
-    setText(host, run ? printable(run.host) : "-");
-    if (run) setClock(began, feed.ageOf(run.began), ago);
-    else setPlain(began, "-");
-    setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
-    if (job.due) setClock(due, feed.ageOf(job.due), dueText);
-    else setPlain(due, !run || isOpen(run) ? "-" : "never");
-  };
-  const fresh = () => {
-    const row = cells("th", "", "", "name", "num", "num", "num");
-    row.cells[0].append(make("span", "name"));
-    row.cells[1].append(make("span"), " ", make("span", "label"));
-    return row;
-  };
-  sync($("jobs").tBodies[0], answer.jobs, (job) => job.name, fresh, update);
-  $("jobs-part").hidden = answer.jobs.length === 0;
-  setText($("jobs-note"), answer.omitted ? `${count(answer.omitted, "more job is", "more jobs are")} not shown; run “dmutex jobs”` : "");
-  attention = answer.attention ?? "";
+  if (feed.kind !== "live" || !shown) return;
+  if (shown.no_quorum) return jobs.markStale();
+  fetchSelectedRuns();
+  await jobs.refresh(searched());
   showHealth();
-  fetchRuns(answer.jobs);
+  showTimeline();
+  await jobs.complete(plan?.locks.map((lane) => lane.name) ?? []);
+}
+
+async function fetchSelectedRuns() {
+  const name = selected;
+  const runs = name && !refused && (await jobs.runsOf(name));
+  if (!runs || name !== selected) return;
+  selectedRuns = runs;
+  showTimeline();
 }
 
 // ---- Connection state
 
 // withJobs adds the jobs that need attention to the health and the summary of the cluster.
 function withJobs(cluster) {
-  if (!attention) return cluster;
+  if (!jobs.attention) return cluster;
   const health = cluster.health === "passing" ? "warning" : cluster.health;
-  return { ...cluster, health, summary: `${cluster.summary}; ${attention}` };
+  return { ...cluster, health, summary: `${cluster.summary}; ${jobs.attention}`, advice: [...(cluster.advice ?? []), 'To do: see "dmutex jobs"'] };
 }
 
 // showHealth writes the headline, which is the health of the cluster or the reason why it is unknown.
@@ -446,7 +394,8 @@ function showHealth() {
   $("health").dataset.health = problem || !live ? "" : live.health;
   const text = problem?.why ?? { locked: "This agent requires an API token", invalid: feed.text }[feed.kind] ?? (live ? live.summary : "Connecting to the agent …");
   setText($("health-text"), printable(text));
-  const notices = live && !problem ? (live.advice ?? []).map(printable).join("\n") : "";
+  const advice = problem ? adviceWithoutAgent(problem) : live?.advice;
+  const notices = (advice ?? []).map(printable).join("\n");
   setText($("notices"), notices);
   $("notices").hidden = !notices;
   $("health-more").hidden = !problem;
@@ -455,6 +404,13 @@ function showHealth() {
   const health = problem ? "? No answer" : live && healthText(live);
   document.title = [health, shown && printable(shown.node), "dmutex"].filter(Boolean).join(" · ");
   showLogin();
+}
+
+function adviceWithoutAgent({ state }) {
+  if (state !== "disconnected" || !shown) return [];
+  const others = shown.members.filter((m) => !m.self && m.state === "up").map((m) => m.name);
+  const elsewhere = others.length ? [`Other members may still serve locks: open the page of ${others.slice(0, 3).join(" or ")}`] : [];
+  return [`To do: check your connection to ${shown.node}, and run "dmutex status" there`, ...elsewhere];
 }
 
 // staleness says how old the data is, and when the next attempt to connect is due.
@@ -468,6 +424,8 @@ function staleness(problem, now) {
 
 function showLogin() {
   const locked = feed.kind === "locked";
+  $("sign-out").hidden = !feed.hasToken;
+  setText($("scope"), feed.prefix && feed.kind === "live" ? `Only names that begin with “${printable(feed.prefix)}”` : "");
   if ($("login").hidden === !locked) return;
   $("login").hidden = !locked;
   if (!locked) return;
@@ -487,13 +445,8 @@ function tick() {
 
 // Durations stop counting while the data is stale, because the leases may have ended.
 function tickClocks() {
-  const now = performance.now();
   showTimeline();
-  if (feed.problem(now)) return;
-  for (const [e, c] of clocks) {
-    if (e.isConnected) setText(e, c.write(c.ms + now - c.at));
-    else clocks.delete(e);
-  }
+  if (!feed.problem(performance.now())) clocks.tick();
 }
 
 // ---- User input
@@ -501,17 +454,21 @@ function tickClocks() {
 let typing = 0;
 $("filter").addEventListener("input", () => {
   clearTimeout(typing);
-  typing = setTimeout(() => feed.open(query()), DEBOUNCE);
+  typing = setTimeout(() => {
+    feed.open(query());
+    fetchJobs();
+  }, DEBOUNCE);
 });
 $("search").addEventListener("submit", (event) => {
   event.preventDefault();
-  if ($("filter").value) location.hash = addressOf($("filter").value);
+  if (searched()) openMatch();
 });
 $("login").addEventListener("submit", (event) => {
   event.preventDefault();
   feed.unlock($("token").value.trim());
   $("token").value = "";
 });
+$("sign-out").addEventListener("click", () => feed.signOut());
 $("retry").addEventListener("click", () => feed.retry());
 $("more").addEventListener("click", () => {
   eventLimit = MAX_EVENTS;
@@ -531,6 +488,9 @@ $("skip").addEventListener("click", (event) => {
   event.preventDefault(); // The fragment of the URL already holds the selected lock.
   $("locks-title").focus();
 });
+$("board").addEventListener("click", (event) => {
+  if (event.target.closest("a")?.hash === addressOf(selected)) mustReveal = true; // The URL does not change.
+});
 window.addEventListener("hashchange", choose);
 new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
 new ResizeObserver(showTimeline).observe($("axis"));
@@ -539,9 +499,5 @@ setInterval(tick, 250);
 setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
 setInterval(() => document.hidden || fetchJobs(), JOBS_INTERVAL);
+setInterval(() => jobs.isIncomplete && !document.hidden && fetchJobs(), JOBS_INTERVAL / 8); // Each request reads another part.
 choose();
-
-/** isOpen reports whether a job or a run may still be running. */
-function isOpen({ state }) {
-  return state === "running" || state === "unconfirmed";
-}

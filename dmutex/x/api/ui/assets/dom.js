@@ -12,6 +12,17 @@ export function make(tag, className, text) {
   return e;
 }
 
+/** cells returns a row of a table with a cell for each class. The tag is that of the first cell. */
+export function cells(tag, ...classes) {
+  const row = make("tr");
+  classes.forEach((c, i) => {
+    const cell = make(i === 0 ? tag : "td", c);
+    if (tag === "th" && i === 0) cell.scope = "row";
+    row.append(cell);
+  });
+  return row;
+}
+
 /**
  * sync updates an element to have one child for each item. It reuses the child with the item's key, so
  * that the focus and the text selection survive.

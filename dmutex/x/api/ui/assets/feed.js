@@ -2,6 +2,8 @@
 // the feed also tracks when the agent last responded.
 
 const INTERVAL = 500; // ms between a response and the next request
+const TIME_PER_LOCK = 2; // ms by which each lock of a long response delays the next request
+const BUSY = 5000; // ms for which the query omits the selected lock after the agent had no room for it
 const LATE = 1300; // ms without a response after which the data is marked as stale
 const GIVE_UP = 6000; // ms without a response after which the agent counts as disconnected
 const ANSWER = 5000; // ms that one request may take
@@ -20,11 +22,14 @@ export class Feed {
   snapshotAt = 0; // when the last snapshot came, or 0 before the first one
   retryAt = 0;
   #on;
-  #query = "";
+  #query = {};
+  #busyUntil = 0;
+  #pause = INTERVAL; // between the latest response and the next request
   #tries = 0;
   #timer = 0;
   #offset = -Infinity; // the agent's wall clock minus the monotonic clock
   #run = null; // the AbortController of the current poll
+  #hasShownData = false;
   #probing = false; // whether a health check is in flight
   #token = "";
 
@@ -41,7 +46,8 @@ export class Feed {
 
   /** open replaces the query, and polls at once. */
   open(query) {
-    this.#query = String(new URLSearchParams(query));
+    this.#query = query;
+    this.#busyUntil = 0;
     this.#tries = 0;
     this.#connect();
   }
@@ -56,6 +62,23 @@ export class Feed {
   unlock(token) {
     this.#keep(token);
     this.retry();
+  }
+
+  /** signOut forgets the token, and all that it has shown. */
+  signOut() {
+    this.#keep("");
+    this.#restart();
+  }
+
+  /** prefix is the beginning of the names to which the token is limited, or "". */
+  get prefix() {
+    const [, prefix, secret] = this.#token.split(":");
+    return secret && prefix !== "*" ? new URLSearchParams("p=" + prefix.replace(/[+&]/g, encodeURIComponent)).get("p") : "";
+  }
+
+  /** isBusy reports that snapshots lack the selected lock, because the agent queries too many for other pages. */
+  get isBusy() {
+    return performance.now() < this.#busyUntil;
   }
 
   /** ageOf returns the ms that have passed since a time, by the agent's wall clock. */
@@ -85,7 +108,7 @@ export class Feed {
       case "live":
         if (document.hidden) return null; // Polls are rare, and one that fails changes the kind.
         if (silent > LATE) return { state: "stale", silent, why: "This agent does not answer" };
-        if (this.snapshotAt && age > SNAPSHOT_LATE) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
+        if (this.snapshotAt && age > SNAPSHOT_LATE + this.#pause) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
         return null;
       case "disconnected":
         return { state: "disconnected", silent: this.snapshotAt ? age : 0, why: this.text || "This agent has stopped, or cannot be reached" };
@@ -127,6 +150,15 @@ export class Feed {
     }
   }
 
+  // restart loads the page anew, so that nothing of one token can remain for the next: no element, no variable,
+  // and no response that is still on its way.
+  #restart() {
+    this.#stop();
+    document.body.hidden = true;
+    history.replaceState(null, "", location.pathname + location.search);
+    location.reload();
+  }
+
   #stop() {
     clearTimeout(this.#timer);
     this.#run?.abort();
@@ -156,17 +188,22 @@ export class Feed {
   }
 
   #fetch(path, signal) {
-    const headers = this.#token ? { Authorization: "Bearer " + this.#token } : {};
+    const token = this.#token.replace(/[^!-~]/g, "?"); // No API token has other characters, and fetch would throw.
+    const headers = token ? { Authorization: "Bearer " + token } : {};
     return fetch(path, { headers, signal, cache: "no-store", credentials: "same-origin", redirect: "error" });
   }
 
   async #read(run) {
     const late = setTimeout(() => run === this.#run && this.#lose("This agent does not answer"), ANSWER);
-    const response = await this.#fetch("v1/cluster?cached&" + this.#query, run.signal).finally(() => clearTimeout(late));
+    const query = new URLSearchParams(this.#query);
+    if (this.isBusy) query.delete("lock");
+    const response = await this.#fetch("v1/cluster?cached&" + query, run.signal).finally(() => clearTimeout(late));
     if (run !== this.#run) return;
     if (!response.ok) {
       const body = await response.json().catch(() => ({}));
-      if (run === this.#run) this.#refused(response.status, String(body.message ?? response.status));
+      if (run !== this.#run) return;
+      if (body.code === "overloaded" && query.has("lock")) this.#omitLock();
+      else this.#refused(response.status, String(body.message ?? response.status));
       return;
     }
     const cluster = await response.json();
@@ -174,7 +211,9 @@ export class Feed {
     this.#tries = 0;
     this.heard = performance.now();
     this.#setClock(response.headers.get("date"));
-    this.#timer = setTimeout(() => this.#poll(), document.hidden ? HIDDEN_INTERVAL : INTERVAL);
+    this.#pause = Math.max(INTERVAL, cluster.locks.length * TIME_PER_LOCK);
+    this.#timer = setTimeout(() => this.#poll(), document.hidden ? HIDDEN_INTERVAL : this.#pause);
+    this.#hasShownData = true;
     this.#set("live");
     try {
       this.#on.snapshot(cluster);
@@ -190,8 +229,15 @@ export class Feed {
     if (offset > this.#offset || offset < this.#offset - CLOCK_JUMP) this.#offset = offset;
   }
 
+  #omitLock() {
+    this.#busyUntil = performance.now() + BUSY;
+    this.#poll();
+  }
+
   #refused(status, message) {
-    if (status === 401) {
+    if (status === 401 && this.#hasShownData) {
+      this.#restart(); // The new page sends the token once more, and reports its rejection.
+    } else if (status === 401) {
       const had = this.hasToken;
       this.#keep("");
       this.#set("locked", had ? "The agent rejects this API token." : "");

@@ -2,7 +2,7 @@
 
 /** printable replaces the invisible characters in untrusted text by escape sequences. */
 export function printable(text) {
-  return String(text).replace(/[^\p{L}\p{M}\p{N}\p{P}\p{S} ]/gu, (c) => {
+  return String(text).replace(/[^\p{L}\p{M}\p{N}\p{P}\p{S}\p{Zs}]/gu, (c) => {
     const code = c.codePointAt(0);
     return code > 0xffff ? "\\U" + code.toString(16).padStart(8, "0") : "\\u" + code.toString(16).padStart(4, "0");
   });

@@ -1,6 +1,8 @@
 // Arranges what the agent knows about the last hour in the lanes of the timeline. It does not touch
 // the page. All times are milliseconds relative to now, so they are negative or zero.
 
+import { matches } from "./search.js";
+
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const LONG_LEASE = 2000; // ms after which the members record a lease
@@ -27,7 +29,7 @@ export function arrange({ history, cluster, runs, selected, filter }) {
   const unknown = union([...ofKind("unknown"), ...unseen]);
   const leases = withHolders(ofKind("lease").map((lease) => observed(lease, unknown)), cluster).filter(visible);
   const locks = [...byName([...leases, ...runs.filter(visible)])]
-    .filter(([name]) => name.includes(filter))
+    .filter(([name]) => name === selected || matches(name, filter))
     .map(([name, all]) => laneOf(name, all, unknown));
   const outages = [...byName(ofKind("outage"))].map(([name, all]) => ({ name, ...pack(all.sort(byStart)), marks: [], gaps: [], last: all.at(-1).to }));
   const rank = (lane) => 2 * (lane.name === selected) + lane.marks.some((mark) => mark.kind !== "succeeded");
@@ -104,7 +106,8 @@ function withHolders(leases, cluster) {
   }
   const kept = leases.filter((lease) => {
     const holder = held.get(key(lease.name, lease));
-    if (!holder || lease.to < holder.from + LONG_LEASE / 2) return true; // A request may serve several leases.
+    const isEarlier = holder && lease.to < holder.from + LONG_LEASE / 2 && lease.from < holder.from - LONG_LEASE / 2;
+    if (!holder || isEarlier) return true; // A request may serve several leases.
     if (lease.reason === "unobserved") return false;
     held.delete(key(lease.name, lease));
     return true;
@@ -129,7 +132,7 @@ function laneOf(name, all, unknown) {
   });
   marks.push(...marksOfRuns(runs, leases));
   const last = Math.max(...all.map((item) => item.to));
-  return { name, ...pack(leases), marks: marks.sort((a, b) => a.at - b.at), gaps, last };
+  return { name, leases, ...pack(leases), marks: marks.sort((a, b) => a.at - b.at), gaps, last };
 }
 
 // marksOfRuns returns the marks of the runs that have no lease in the lane. They keep the order of the

@@ -3,9 +3,12 @@
 import { fill, make, setText, sync } from "./dom.js";
 import { abbreviate, ago, count, duration, printable } from "./format.js";
 import { condense, pinsOf } from "./lanes.js";
+import { addressOf } from "./search.js";
 
 const COLORS = 8; // the number of holders' colors in the style sheet
 const CHARACTER = 7.3; // px per character of a label
+const SHORT_NAME = 18; // the number of characters that fit the narrow column of names
+const LONG_NAME = 72; // the number of characters above which the name of a lane is abbreviated
 const MARK = 18; // px that a mark takes
 const SHORT = 32; // px below which a bar has no room for a label
 const PADDING = 6; // px between a label and the edge of its bar
@@ -88,7 +91,8 @@ export class Timeline {
     const [gaps, bars, marks] = track.children;
     e.className = lane.isMember ? "lane member" : "lane";
     name.title = printable(lane.name);
-    setText(name.firstChild, lane.isMember ? this.#short(lane.name) : printable(lane.name));
+    setText(name.firstChild, lane.isMember ? this.#short(lane.name) : abbreviate(printable(lane.name), LONG_NAME));
+    name.classList.toggle("long", name.firstChild.textContent.length > SHORT_NAME);
     setText(name.lastChild, lane.isMember ? "member" : lane.omitted ? `${lane.omitted} not shown` : "");
     track.style.setProperty("--rows", lane.rows);
     track.setAttribute("aria-label", describeLane(lane));
@@ -144,12 +148,13 @@ export class Timeline {
   }
 }
 
-function newLane() {
+function newLane({ name: lock, isMember }) {
   const lane = make("li");
   const name = make("div", "lane-name");
   const track = make("div", "track");
   track.setAttribute("role", "img");
-  name.append(make("span", "name"), make("span", "label"));
+  const link = isMember || !lock ? make("span", "name") : Object.assign(make("a", "name"), { href: addressOf(lock) });
+  name.append(link, make("span", "label"));
   track.append(make("div"), make("div"), make("div"));
   lane.append(name, track);
   return lane;

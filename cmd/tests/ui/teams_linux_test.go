@@ -1,0 +1,84 @@
+//go:build slow
+
+package ui_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+)
+
+const wantsToken = `!document.body.hidden && !document.querySelector("#login").hidden && document.activeElement.id === "token"`
+
+func (p *tab) signIn(token string) {
+	p.t.Helper()
+	p.await("it wants the API token", wantsToken)
+	p.do(chromedp.SendKeys("#token", token+kb.Enter))
+}
+
+// lacks checks that a text is nowhere in the page, not even in a hidden element, the title or the URL.
+func (p *tab) lacks(text string) {
+	p.t.Helper()
+	if !p.is(fmt.Sprintf(`!(document.documentElement.outerHTML + location.href + document.querySelector("#filter").value).includes(%s)`, quote(text))) {
+		p.t.Errorf("the page still has %q", text)
+	}
+}
+
+// Nothing that one API token has shown remains after it was revoked, or after the user has signed out.
+func TestPageForgetsAToken(t *testing.T) {
+	const admin, reader, team = "a-token-of-a-test-0123456789", "read:*:a-reader-of-a-test-0123456789", "read:t%C3%A9am/:a-team-of-a-test-0123456789"
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	stall.Try(t, func(t testing.TB) {
+		must(t, os.WriteFile(tokens, []byte(admin+"\n"+reader+"\n"+team+"\n"), 0o600))
+		f := fleet.StartForTest(t, fleet.Config{
+			Members: []string{"a"}, APIToken: admin, Flags: func(string) []string { return []string{"--api-token-file", tokens} },
+		})
+		lock(t, f, "a", "payroll", "payroll.sh").held()
+		lock(t, f, "a", "téam/mine", "mine").held()
+		runJob(t, f, "a", "payroll-job", "ever", "false")
+		p := open(t, startBrowser(t), f.Page("a")+"#lock=payroll", wide, high)
+		p.signIn(reader)
+		for _, part := range []string{"#events", "#lanes", "#jobs", "#holder", "h1"} {
+			p.shows(part, "payroll")
+		}
+		must(t, os.WriteFile(tokens, []byte(admin+"\n"+team+"\n"), 0o600))
+		agent, err := f.Agent("a")
+		must(t, err)
+		must(t, agent.Signal(syscall.SIGHUP))
+		p.shows("#login-text", "rejects this API token")
+		p.lacks("payroll")
+		p.signIn(team)
+		p.shows("#scope", "Only names that begin with “téam/”")
+		p.shows("#lanes", "téam/mine")
+		p.lacks("payroll")
+		p.do(chromedp.Click("#sign-out"))
+		p.await("it wants the API token", wantsToken+` && sessionStorage.length === 0`)
+		p.lacks("téam")
+	})
+}
+
+// A token with characters that no header can carry is rejected like any other, also if an earlier page has stored it.
+func testOddTokens(t testing.TB, browser chromium) {
+	url := serve(t, cluster(3), testToken)
+	for _, token := range []string{"“" + testToken + "”", "пароль", "a\x01b", "é"} {
+		for _, enter := range []string{
+			`(document.querySelector("#token").value = %s, document.querySelector("#login").requestSubmit())`,
+			`(sessionStorage.setItem("dmutex-token", %s), setTimeout(() => location.reload()))`,
+		} {
+			p := open(t, browser, url, wide, high)
+			p.await("it wants the API token", wantsToken)
+			p.text(fmt.Sprintf(enter, quote(token)))
+			p.shows("#login-text", "rejects this API token")
+			p.signIn(testToken)
+			p.await("it is live", isLive)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+// Fetches the records of the jobs, and shows the latest run of each.
+
+import { cells, make, setText, sync } from "./dom.js";
+import { ago, attemptText, count, dueText, duration, printable } from "./format.js";
+import { addressOf } from "./search.js";
+
+const MAX_JOBS = 100; // the number of rows in the table
+const MAX_RUNS = 8; // the number of earlier runs in the record of a job
+
+/**
+ * @typedef {{ host: string, state: string, began: string, took_ms: number, attempt: number, detail?: string }} Run
+ * @typedef {{ name: string, state: string, due?: string, runs?: Run[] }} Job
+ * @typedef {{ jobs: Job[], omitted?: number, attention?: string, incomplete?: boolean }} JobList
+ */
+
+/**
+ * isOpen reports whether a job or a run may still be running.
+ * @param {{ state: string }} jobOrRun
+ */
+const isOpen = ({ state }) => state === "running" || state === "unconfirmed";
+
+/** Jobs renders a section of the page, which stays hidden while there is no job. */
+export class Jobs {
+  /** The agent's phrase about the jobs that need attention, including those that the search hides. */
+  attention = "";
+  /** The number of jobs that match the search. */
+  total = 0;
+  /** Whether the agent is still reading the list for the first time. */
+  isIncomplete = false;
+  /** @type {Map<string, { runs: Run[], complete: boolean }>} */
+  #records = new Map();
+  #asked = 0; // the number of requests so far
+  #answered = 0; // the latest request that has its response
+  #section;
+  #feed;
+  #clocks;
+
+  /**
+   * @param {HTMLElement} section
+   * @param {import("./feed.js").Feed} feed
+   * @param {import("./clocks.js").Clocks} clocks
+   */
+  constructor(section, feed, clocks) {
+    [this.#section, this.#feed, this.#clocks] = [section, feed, clocks];
+  }
+
+  /**
+   * list returns the first jobs that match a search. Those that need attention come first.
+   * @param {string} match
+   * @returns {Promise<JobList | null>}
+   */
+  list(match) {
+    return this.#feed.get("v1/jobs?cached&" + new URLSearchParams({ limit: String(MAX_JOBS), match }));
+  }
+
+  /**
+   * refresh fetches and shows the list.
+   * @param {string} match
+   */
+  async refresh(match) {
+    const mine = ++this.#asked;
+    const answer = await this.list(match);
+    if (mine < this.#answered) return;
+    this.#answered = mine;
+    if (!answer) return this.markStale();
+    this.attention = answer.attention ?? "";
+    this.total = answer.jobs.length + (answer.omitted ?? 0);
+    this.isIncomplete = answer.incomplete ?? false;
+    this.#records = new Map(answer.jobs.flatMap(({ name, runs }) => (runs ? [[name, this.#recordWith(name, runs[0])]] : [])));
+    sync(this.#section.querySelector("tbody"), answer.jobs, (/** @type {Job} */ job) => job.name, newRow, this.#showRow.bind(this));
+    this.#section.hidden = this.total === 0 && !this.isIncomplete;
+    setText(this.#section.querySelector(".note"), noteOf(answer));
+  }
+
+  /** markStale says that the list could not be refreshed. */
+  markStale() {
+    this.isIncomplete = false;
+    setText(this.#section.querySelector(".note"), "This list may be out of date, because the members did not answer");
+  }
+
+  /**
+   * runsOf returns all recorded runs of a job, with the most recent one first, or undefined after a failure.
+   * @param {string} name
+   * @returns {Promise<Run[] | undefined>}
+   */
+  async runsOf(name) {
+    const answer = await this.#feed.get("v1/jobs?name=" + encodeURIComponent(name));
+    return answer ? (answer.jobs[0]?.runs ?? []) : undefined;
+  }
+
+  /**
+   * complete fetches the earlier runs of those jobs that have run again. A list has only the latest run of each.
+   * @param {string[]} names
+   */
+  async complete(names) {
+    for (const name of names.filter((other) => this.#records.get(other)?.complete === false)) {
+      const runs = await this.runsOf(name);
+      if (runs?.length) this.#records.set(name, { runs, complete: true });
+    }
+  }
+
+  /** finishedRuns returns the recorded runs that have ended, with times relative to now. */
+  finishedRuns() {
+    return [...this.#records].flatMap(([name, { runs }]) => runs.filter((run) => !isOpen(run)).map((run) =>
+      ({ name, host: run.host, state: run.state, to: run.took_ms - this.#feed.ageOf(run.began) })));
+  }
+
+  /**
+   * @param {string} name
+   * @param {Run} latest
+   */
+  #recordWith(name, latest) {
+    const old = this.#records.get(name);
+    const earlier = old?.runs.filter((other) => other.began !== latest.began) ?? [];
+    const complete = old !== undefined && old.complete && old.runs[0].began === latest.began;
+    return { runs: [latest, ...earlier.slice(0, MAX_RUNS)], complete };
+  }
+
+  /**
+   * @param {HTMLTableRowElement} row
+   * @param {Job} job
+   */
+  #showRow(row, job) {
+    const [, state, host, began, took, due] = row.cells;
+    const run = job.runs?.[0]; // An unreadable record has no runs.
+    setText(state.children[0], job.state);
+    state.children[0].className = isOpen(job) || job.state === "succeeded" ? "" : "bad";
+    setText(state.children[1], printable(attemptText(job)));
+    setText(host, run ? printable(run.host) : "-");
+    if (run) this.#clocks.set(began, this.#feed.ageOf(run.began), ago);
+    else this.#clocks.setPlain(began, "-");
+    setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
+    if (job.due) this.#clocks.set(due, this.#feed.ageOf(job.due), dueText);
+    else this.#clocks.setPlain(due, !run || isOpen(run) ? "-" : "never");
+  }
+}
+
+/** @param {Job} job */
+function newRow({ name }) {
+  const row = cells("th", "", "", "name", "num", "num", "num");
+  row.cells[0].append(Object.assign(make("a", "name", printable(name)), { href: addressOf(name) }));
+  row.cells[1].append(make("span"), " ", make("span", "label"));
+  return row;
+}
+
+/** @param {JobList} list */
+function noteOf({ omitted, incomplete }) {
+  if (incomplete) return "The agent is still reading the jobs, so some are missing";
+  return omitted ? `${count(omitted, "more job is", "more jobs are")} not shown; search for part of a name` : "";
+}
