@@ -98,6 +98,15 @@ const findVue = {
   },
 }
 
+// searchOptions lets a question find its answer in a guide, and a number its exit status. The browser receives
+// the source of each function, so none may use a variable of this file.
+const searchOptions = {
+  processTerm: (term) => (/^(a|an|are|can|do|does|how|i|is|my|of|the|to|what|why)$/i.test(term) ? null : term.toLowerCase()),
+  prefix: (term) => !/^\d+$/.test(term),
+  fuzzy: (term) => !/^\d+$/.test(term) && 0.2,
+  boostDocument: (id, term) => (/^\d+$/.test(term) && id.includes('EXIT-STATUS') ? 4 : id.includes('/internals/') ? 0.5 : 1),
+}
+
 export default defineConfig({
   title: 'dmutex',
   description: 'A distributed lock for cron jobs, leader election and failover',
@@ -111,7 +120,7 @@ export default defineConfig({
     nav: [{ text: 'All pages', link: resolve('README.md', index), activeMatch: '^/docs/$' }],
     sidebar,
     outline: [2, 3],
-    search: { provider: 'local' },
+    search: { provider: 'local', options: { miniSearch: { searchOptions } } },
     socialLinks: [{ icon: 'github', link: repository }],
   },
   vite: {

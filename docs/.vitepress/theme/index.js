@@ -16,6 +16,14 @@ const colors = (dark) => ({
   critBkgColor: dark ? '#8e2c2c' : '#ffc9c9',
 })
 
+// keepingTargetInPlace changes the page, but does not push the heading that a link has led to off the screen.
+function keepingTargetInPlace(change) {
+  const top = () => document.getElementById(decodeURIComponent(location.hash.slice(1)))?.getBoundingClientRect().top
+  const before = top()
+  change()
+  if (before >= 0 && before < innerHeight) scrollBy(0, top() - before)
+}
+
 // Diagram draws a block of Mermaid. A wide diagram shrinks a little, and then scrolls in its box.
 const Diagram = {
   props: ['source'],
@@ -28,9 +36,11 @@ const Diagram = {
       mermaid.initialize({ ...layout, startOnLoad: false, theme: dark ? 'dark' : 'default', themeVariables: colors(dark) })
       const { svg } = await mermaid.render(`diagram-${id}-${dark}`, decodeURIComponent(props.source))
       if (!box.value) return // The reader has left the page.
-      box.value.innerHTML = svg
-      const picture = box.value.firstElementChild
-      picture.style.minWidth = `${0.7 * picture.viewBox.baseVal.width}px`
+      keepingTargetInPlace(() => {
+        box.value.innerHTML = svg
+        const picture = box.value.firstElementChild
+        picture.style.minWidth = `${0.7 * picture.viewBox.baseVal.width}px`
+      })
     }
     onMounted(() => watch(isDark, draw, { immediate: true }))
     return () => h('div', { class: 'diagram', ref: box, tabindex: 0 })

@@ -52,10 +52,16 @@ func tablePage(title, intro, columns string, rows [][]string) string {
 func settingsReference() string {
 	var rows [][]string
 	for _, s := range settings() {
-		reload := map[bool]string{true: "yes", false: "no"}[s.reloadable]
-		rows = append(rows, []string{code(s.key), code(s.flag.Syntax) + "<br>" + code(s.variable), withCode(s.flag.Default), reload, sentence(s.flag.Meaning)})
+		meaning := sentence(s.flag.Meaning)
+		if s.flag.Default != "" {
+			meaning += "<br>Default: " + withCode(s.flag.Default) + "."
+		}
+		if s.reloadable {
+			meaning += "<br>A reload applies it."
+		}
+		rows = append(rows, []string{code(s.key) + "<br>" + code(s.flag.Syntax) + "<br>" + code(s.variable), meaning})
 	}
-	return tablePage("Settings of the agent", text("settings"), "key in agent.toml, flag and variable, default, reload, meaning", rows)
+	return tablePage("Settings of the agent", text("settings"), "key in agent.toml<br>flag<br>variable, meaning", rows)
 }
 
 // commands returns the commands in the order of the help. Those without a group come last.
