@@ -75,7 +75,7 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 // reconcile takes this site's turn with a record, and makes one change if that is needed. It returns true
 // if this site has nothing more to do for these verdicts.
 func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed verdicts) (done bool, err error) {
-	readTime := quickReadTime
+	readTime, prefix := quickReadTime, st.notePrefix(s, agreed)
 	if r.isSlow { // A site that cannot reach the DNS server must not hold the lock while it finds that out.
 		readTime = opTimeout
 		if _, err := r.read(ctx, s, readTime); err != nil {
@@ -90,8 +90,9 @@ func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed ver
 		dmutex.WithToken(),
 	)
 	err = m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
-		prefix := st.notePrefix(s, agreed)
-		if done, err = r.takeNote(ctx, lease, prefix); done || err != nil {
+		notes, err := lease.Value(ctx)
+		done = err == nil && r.findNote(notes, prefix)
+		if done || err != nil {
 			return err
 		}
 		current, err := r.read(ctx, s, readTime)
@@ -99,6 +100,9 @@ func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed ver
 			return err
 		}
 		if c, due := plan(s, agreed, current); due && !st.cfg.dryRun {
+			if err := r.writeNotes(ctx, lease); err != nil {
+				return err
+			}
 			if current, err = st.apply(ctx, lease, s, current, c); err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +12,8 @@ import (
 )
 
 // DNS providers have rate limits, so the sites share their reads. A site that has found a record in order
-// leaves a note in the value of the record's lock. Each site that may change the record removes the note first.
+// leaves a note in the value of the record's lock. There is one note for each set of verdicts, because sites may
+// disagree. A site removes all notes before it changes the record.
 
 const (
 	// minRereadInterval is how often a record is read while the sites' check results stay the same.
@@ -23,11 +25,13 @@ const (
 	ownReadInterval = 30 * time.Minute
 	// quickReadTime limits a read under the lock, unless a read has just succeeded without the lock.
 	quickReadTime = 5 * time.Second
+	// maxNotes keeps the notes within the size of a value.
+	maxNotes = 6
 )
 
 // reader is what one site remembers of its turns with one record.
 type reader struct {
-	note   string    // The latest note that this site has seen or written.
+	notes  []string  // The notes at this site's latest turn, with the most recent one first.
 	readAt time.Time // When this site has last read the record itself.
 	isSlow bool      // That read has failed or was slow, so the next one must not make other sites wait.
 }
@@ -38,28 +42,27 @@ func (c *config) rereadInterval() time.Duration {
 
 // notePrefix identifies the verdicts for which a record is in order.
 func (st *site) notePrefix(s *service, agreed verdicts) string {
-	return fmt.Sprintf("%x ", sha256.Sum256(fmt.Append(nil, s.Addresses, s.Standby, agreed, st.cfg.dryRun)))
+	return fmt.Sprintf("%.8x:", sha256.Sum256(fmt.Append(nil, s.Addresses, s.Standby, agreed, st.cfg.dryRun)))
 }
 
-// takeNote reports whether another site has found the record in order since this site's previous turn.
-// Otherwise it removes the note.
-func (r *reader) takeNote(ctx context.Context, lease *dmutex.Lease, prefix string) (isNew bool, _ error) {
-	err := lease.Update(ctx, func(v dmutex.Value) dmutex.Value {
-		note := string(v.Data)
-		isNew = strings.HasPrefix(note, prefix) && note != r.note && time.Since(r.readAt) < ownReadInterval
-		r.note = note
-		if isNew {
-			return v
-		}
-		return dmutex.Value{}
-	})
-	return isNew && err == nil, err
+// findNote reports whether another site has found the record in order since this site's previous turn.
+func (r *reader) findNote(v dmutex.Value, prefix string) bool {
+	seen := r.notes
+	r.notes = strings.Fields(string(v.Data))
+	isNew := func(note string) bool { return strings.HasPrefix(note, prefix) && !slices.Contains(seen, note) }
+	return slices.ContainsFunc(r.notes, isNew) && time.Since(r.readAt) < ownReadInterval
 }
 
 // leaveNote tells the other sites that the record is in order. The ID of the lease makes the note unique.
 func (r *reader) leaveNote(ctx context.Context, lease *dmutex.Lease, prefix string) error {
-	r.note = prefix + lease.ID()
-	return lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(r.note)} })
+	others := slices.DeleteFunc(r.notes, func(note string) bool { return strings.HasPrefix(note, prefix) })
+	id := sha256.Sum256([]byte(lease.ID()))
+	return r.writeNotes(ctx, lease, slices.Insert(others, 0, fmt.Sprintf("%s%.8x", prefix, id))...)
+}
+
+func (r *reader) writeNotes(ctx context.Context, lease *dmutex.Lease, notes ...string) error {
+	r.notes = notes[:min(len(notes), maxNotes)]
+	return lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(strings.Join(r.notes, " "))} })
 }
 
 // read reads the record within a time limit, and remembers how that went.

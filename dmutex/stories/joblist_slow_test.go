@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutexhttp"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
@@ -46,15 +47,34 @@ func TestListOfJobsCostsWhatItReturns(t *testing.T) {
 				t.Errorf("got %d jobs", count)
 			}
 		}
-		list := wire.JobList{Incomplete: true}
-		for list.Incomplete && s.ctx.Err() == nil {
-			time.Sleep(time.Second)
-			list, _ = s.getJobs("cached&limit=1")
-		}
-		if len(list.Jobs) != 1 || list.Jobs[0].Name != last || list.Omitted != manyJobs-1 {
+		if list := s.awaitCopy(); len(list.Jobs) != 1 || list.Jobs[0].Name != last || list.Omitted != manyJobs-1 {
 			t.Errorf("the agent's copy is %+v, want the failed job first", list)
 		}
+		// The copy does not count as complete until it has a later failure, even if its refresh pauses.
+		time.Sleep(time.Minute)
+		s.getJobs("cached")
+		_, _ = s.other.Mutex("a").DoOnce(s.ctx, dmutex.Schedule{Period: "daily"}, fail)
+		time.Sleep(time.Minute)
+		if list := s.awaitCopy(); list.Jobs[0].Name != "a" {
+			t.Errorf("the agent's copy is %+v, want the new failure", list)
+		}
+		team := "read:tenant-0999:" + suiteToken
+		s.agent.server.Handler, _ = dmutexhttp.NewHandler(s.Node("n01"), dmutexhttp.Options{Tokens: []string{team}})
+		for _, query := range []string{"cached", "limit=20", "prefix=tenant-&after=tenant-0998"} {
+			if list, _ := s.getJobsAs(team, query); len(list.Jobs) != 10 || list.Incomplete || list.Next != "" {
+				t.Errorf("%s: a team with ten jobs gets %+v", query, list)
+			}
+		}
 	})
+}
+
+func (s *suite) awaitCopy() wire.JobList {
+	for {
+		if list, _ := s.getJobs("cached&limit=1"); !list.Incomplete || s.ctx.Err() != nil {
+			return list
+		}
+		time.Sleep(time.Second)
+	}
 }
 
 func (s *suite) recordManyJobs(failing string) {
@@ -76,10 +96,15 @@ func (s *suite) recordManyJobs(failing string) {
 	wg.Wait()
 }
 
-func (s *suite) getJobs(query string) (list wire.JobList, took time.Duration) {
+func (s *suite) getJobs(query string) (wire.JobList, time.Duration) {
+	s.t.Helper()
+	return s.getJobsAs(suiteToken, query)
+}
+
+func (s *suite) getJobsAs(token, query string) (list wire.JobList, took time.Duration) {
 	s.t.Helper()
 	request := httptest.NewRequestWithContext(s.ctx, http.MethodGet, "http://localhost/v1/jobs?"+query, nil)
-	request.Header.Set("Authorization", "Bearer "+suiteToken)
+	request.Header.Set("Authorization", "Bearer "+token)
 	response, began := httptest.NewRecorder(), time.Now()
 	s.agent.server.Handler.ServeHTTP(response, request)
 	if err := json.Unmarshal(response.Body.Bytes(), &list); err != nil || response.Code != http.StatusOK {

@@ -128,15 +128,15 @@ func TestBrokenHostDoesNotTakeEveryPeriod(t *testing.T) {
 			return errors.Join(lease.FinishJob(s.ctx, result), lease.Unlock(s.ctx))
 		}
 		var succeeded []bool
-		for range 4 {
+		for _, result := range []error{nil, nil, nil, io.EOF, nil, nil, nil} {
 			time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
 			broken := later(func() error { return try("broken", io.EOF) })
 			time.Sleep(500 * time.Millisecond)
-			succeeded = append(succeeded, try("healthy", nil) == nil)
+			succeeded = append(succeeded, try("healthy", result) == nil && result == nil)
 			<-broken
 		}
-		if !slices.Equal(succeeded, []bool{false, true, true, true}) {
-			t.Errorf("the successes are %v, want only the first to fail", succeeded)
+		if !slices.Equal(succeeded, []bool{false, true, true, false, false, true, true}) {
+			t.Errorf("the successes are %v, want the host that has failed last to go last", succeeded)
 		}
 	})
 }

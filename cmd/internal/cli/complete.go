@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/cli/option"
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 const (
@@ -103,7 +104,7 @@ func lockNames(ctx context.Context, agent *client.Client, prefix string) (names 
 }
 
 func jobNames(ctx context.Context, agent *client.Client, prefix string) (names []string) {
-	list, _ := agent.Jobs(ctx, prefix)
+	list, _ := agent.JobPage(ctx, wire.JobQuery{Prefix: prefix, Limit: completionLimit})
 	for _, j := range list.Jobs {
 		names = append(names, j.Name)
 	}

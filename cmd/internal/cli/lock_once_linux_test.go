@@ -404,6 +404,7 @@ func TestMessagesOfAJobThatHangs(t *testing.T) {
 	if lost.status(); strings.Contains(lost.stderr.String(), "not retried") {
 		t.Errorf("a job without a record says %q", lost.stderr.String())
 	}
+	lost.wantMessage("another caller may retry it")
 	recorded.want(exitOverdue)
 	recorded.wantMessage("it is not retried in this period")
 	rerun := launch(t, api, "lock", "a b", "--once", "ever", "--", "true")

@@ -3,22 +3,24 @@ package period
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
 var (
 	// systemdForm matches a date or a time of day, as in the OnCalendar of systemd.time(7).
 	systemdForm = regexp.MustCompile(`[*\d]-[*\d]+[-~]|[*\d]:[*\d]`)
+	zoneWord    = regexp.MustCompile(`^(CRON_)?TZ=|^(?i:UTC|GMT)?[+-]\d`)
 	cronTerm    = regexp.MustCompile(`^[*?\d]|^(?i:sun|mon|tue|wed|thu|fri|sat)([-,/#L]|$)`)
 )
 
 // explainForeign returns the error for a schedule in the form of another scheduler, or nil.
 func explainForeign(text string) error {
-	fields := strings.Fields(text)
+	fields := slices.DeleteFunc(strings.Fields(text), zoneWord.MatchString)
 	switch {
 	case len(fields) > 1 && fields[0] == "@every":
 		return fmt.Errorf("%q has the form of robfig/cron: write %q without @every, if it divides a day", text, fields[1])
-	case systemdForm.MatchString(text):
+	case slices.ContainsFunc(fields, systemdForm.MatchString):
 		return fmt.Errorf("%q has a date or a time of day, like systemd's OnCalendar: name only the period in which "+
 			`the job runs once, such as daily or monthly, or the ticks in cron's form, such as "0 6,18 * * *"`, text)
 	case len(fields) > cronFields && cronTerm.MatchString(fields[cronFields]):

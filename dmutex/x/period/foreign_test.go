@@ -14,6 +14,7 @@ func TestFormsOfOtherSchedulersAreNamed(t *testing.T) {
 		"Sun *-*-1..7 0:45:00": "OnCalendar", "*-*-* 6,18:00": "OnCalendar", "daily 03:00": "OnCalendar", "*:0/15": "OnCalendar",
 		"0 0/5 * * * *": `"0/5 * * * *"`, "0 15 10 ? * MON-FRI": `"15 10 ? * MON-FRI"`, "0 0 12 * * ? 2027": `"0 12 * * ?"`,
 		"0 0 3 * * * UTC": "six fields", "daily@23:30": "OnCalendar", "@every 1h": `write "1h"`, "0 3 * * * Europe/Berln": "time zone", "0 3 * * * Monaco": "time zone",
+		"CRON_TZ=UTC 0 0 * * 9": "hourly, daily", "daily UTC+05:30": "time zone", "TZ=UTC 0 0 3 * * *": `"0 3 * * *"`,
 	} {
 		if _, err := Parse(text); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", text, err, want)

@@ -13,8 +13,10 @@ import (
 const maxDepth = 16
 
 var (
-	stringsAndComments = regexp.MustCompile(`(?s)"""(\\.|[^\\])*?""""{0,2}|'''.*?''''{0,2}|"(\\.|[^\\"\n])*"|'[^'\n]*'|#[^\n]*`)
-	deepKey            = regexp.MustCompile(fmt.Sprintf(`(\.[^.,=\n]*){%d}`, maxDepth))
+	// An unclosed string matches too. The search would otherwise read it again from each of its quotes.
+	stringsAndComments = regexp.MustCompile(`(?s)"""(\\.|[^\\])*?(""""{0,2}|\\?\z)|'''.*?(''''{0,2}|\z)|` +
+		`"(\\.|[^\\"\n])*"?|'[^'\n]*'?|#[^\n]*`)
+	deepKey = regexp.MustCompile(fmt.Sprintf(`(\.[^.,=\n]*){%d}`, maxDepth))
 )
 
 // Read returns the text of a file that is safe to parse. It has the limits of [mtls.ReadFile].

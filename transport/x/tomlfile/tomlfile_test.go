@@ -14,6 +14,8 @@ func TestOnlyDeepNestingIsRefused(t *testing.T) {
 		`a = """x"""" ` + "\nb = " + many("{a = "): true, `a = "\\"` + "\nb = " + many("{a = "): true,
 		`a = "` + many("{.[") + `"`: false, "# " + many("{.["): false, "a = [" + many("{b = 1.5},") + "]": false,
 		"a = '''\n" + many("{.") + "'''": false, many("[[a.b]]\n"): false,
+		// These take hours if the time is quadratic.
+		strings.Repeat(`\"""`+"\n", 1<<17): false, strings.Repeat(`\"`, 1<<18): false,
 	} {
 		path := filepath.Join(t.TempDir(), "a.toml")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

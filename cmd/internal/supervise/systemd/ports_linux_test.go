@@ -113,8 +113,8 @@ func TestPortsStayOpenUntilTheyAreUnused(t *testing.T) {
 		ports = store.await(t, open...)
 		for _, l := range open {
 			_ = l.Close()
-			if stranger, err := sockets.Listen("tcp", l.Addr().String()); err == nil {
-				_ = stranger.Close()
+			if outsider, err := sockets.Listen("tcp", l.Addr().String()); err == nil {
+				_ = outsider.Close()
 				t.Fatalf("another process can take %v", l.Addr())
 			}
 		}

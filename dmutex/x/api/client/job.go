@@ -73,12 +73,14 @@ func (c *Client) Jobs(ctx context.Context, prefix string) (wire.JobList, error) 
 // JobPage returns one part of the list of jobs. It acquires no lock, and blocks and fails like
 // [Client.PeekValue].
 func (c *Client) JobPage(ctx context.Context, q wire.JobQuery) (wire.JobList, error) {
-	query := url.Values{"prefix": {q.Prefix}, "after": {q.After}, "limit": {strconv.Itoa(q.Limit)}}
+	query := url.Values{"prefix": {q.Prefix}, "match": {q.Match}, "after": {q.After}, "limit": {strconv.Itoa(q.Limit)}}
 	if q.Cached {
 		query.Set("cached", "")
 	}
 	list, err := read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?"+query.Encode())
-	if list.Omitted > 0 && list.Next == "" && !q.Cached {
+	isCut := list.Omitted > 0 && list.Next == "" && !q.Cached
+	isRepeated := len(list.Jobs) > 0 && list.Jobs[0].Name <= q.After
+	if isCut || isRepeated {
 		return wire.JobList{}, status.CodeBadRequest.Errorf("the agent is too old to list more than %d jobs here: "+
 			"upgrade the agents before their callers, and roll the callers back first", q.Limit)
 	}

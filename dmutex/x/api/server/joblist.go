@@ -9,7 +9,6 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
-	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
@@ -17,14 +16,8 @@ import (
 // This file implements GET /v1/jobs. The members send about 40 records per round trip, so no single call
 // can read thousands of jobs between distant sites.
 
-const (
-	// surveyTime is how long a list reads on beyond its limit, in order to report on the omitted jobs.
-	surveyTime = time.Second
-	// A copy of the list is reused for copyTimePerJob for each job, so its traffic does not grow with it.
-	copyTimePerJob = 3 * time.Millisecond
-	// maxCopyIdle is the time without a request after which a copy is too old to be shown.
-	maxCopyIdle = 2 * time.Minute
-)
+// surveyTime is how long a list reads on beyond its limit, in order to report on the omitted jobs.
+const surveyTime = time.Second
 
 // listJobs serves GET /v1/jobs.
 func (s *Server) listJobs(ctx context.Context, query url.Values) (wire.JobList, error) {
@@ -36,12 +29,10 @@ func (s *Server) listJobs(ctx context.Context, query url.Values) (wire.JobList, 
 	list.Jobs = slices.DeleteFunc(append([]status.Job{}, list.Jobs...), func(j status.Job) bool {
 		return !selects(ctx, url.Values{"prefix": query["prefix"]}, j.Name)
 	})
-	list.Attention = problem.OfJobs(list.Jobs)
+	list.Attention = problem.OfJobs(list.Jobs) // Only a copy has jobs that the parameter match excludes.
 	list.Jobs = slices.DeleteFunc(list.Jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
 	if query.Has("cached") {
 		slices.SortStableFunc(list.Jobs, func(a, b status.Job) int { return cmp.Compare(urgency(&b), urgency(&a)) })
-	} else {
-		list.Attention = problem.OfJobs(list.Jobs)
 	}
 	list.Jobs, list.Omitted = truncate(list.Jobs, limit)
 	if list.Next != "" {
@@ -87,7 +78,7 @@ func (s *Server) readJobs(ctx context.Context, query url.Values, limit int) (wir
 	case !overlaps:
 		return wire.JobList{}, nil
 	case query.Has("cached"):
-		return s.jobs.read(ctx, s.cfg.Node)
+		return s.jobs.of(callerOf(ctx).scope.Prefix).read(ctx, s.cfg.Node)
 	case !query.Has("after"):
 		q.Survey = surveyTime
 	}
@@ -103,58 +94,4 @@ func (s *Server) readJob(ctx context.Context, name string) (wire.JobList, error)
 		return wire.JobList{}, err
 	}
 	return wire.JobList{Jobs: []status.Job{job}}, nil
-}
-
-// jobCopy is the agent's copy of the list of all jobs, which status pages share. Each request refreshes the
-// next part of it, so it costs nothing while nobody looks.
-type jobCopy struct {
-	turn chan struct{} // It holds an element while a request uses the other fields.
-
-	jobs       []status.Job // It is sorted by name, and is replaced instead of being modified.
-	next       string       // The name after which the refresh continues, or empty between two passes.
-	isComplete bool         // One pass has ended.
-	usedAt     time.Time
-	staleAt    time.Time
-}
-
-func (c *jobCopy) read(ctx context.Context, node proxy.Queries) (wire.JobList, error) {
-	asked := time.Now()
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return wire.JobList{}, context.Cause(ctx)
-	}
-	if asked.Sub(c.usedAt) > maxCopyIdle {
-		c.jobs, c.next, c.isComplete, c.staleAt = nil, "", false, time.Time{}
-	}
-	if hasWaited := c.usedAt.After(asked); !hasWaited && !asked.Before(c.staleAt) {
-		part, err := node.ListJobs(ctx, wire.JobQuery{After: c.next, Limit: 1, Survey: surveyTime})
-		if err != nil {
-			return wire.JobList{}, err
-		}
-		c.replace(part)
-	}
-	c.usedAt = time.Now()
-	return wire.JobList{Jobs: c.jobs, Incomplete: !c.isComplete}, nil
-}
-
-// replace replaces the jobs between c.next and part.Next.
-func (c *jobCopy) replace(part wire.JobList) {
-	firstAfter := func(name string) int {
-		i, _ := slices.BinarySearchFunc(c.jobs, name+"\x00", func(j status.Job, name string) int {
-			return cmp.Compare(j.Name, name)
-		})
-		return i
-	}
-	end := len(c.jobs)
-	if part.Next != "" {
-		end = firstAfter(part.Next)
-	}
-	c.jobs = slices.Concat(c.jobs[:firstAfter(c.next)], part.Jobs, c.jobs[end:])
-	c.next = part.Next
-	if c.next == "" {
-		c.isComplete = true
-		c.staleAt = time.Now().Add(time.Duration(len(c.jobs)) * copyTimePerJob)
-	}
 }

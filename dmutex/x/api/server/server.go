@@ -94,7 +94,7 @@ type Server struct {
 	unadmitted   *permits // The new requests that the node has not admitted, by prefix.
 	pools        *pools
 	cache        *inspectionCache
-	jobs         jobCopy
+	jobs         jobCopies
 	liveness     liveness
 	socketIsLost atomic.Bool
 
@@ -117,7 +117,7 @@ func New(cfg Config) *Server {
 	s.unadmitted = newPermits(maxUnadmitted, cfg.Clock)
 	s.pools = newPools()
 	s.cache = newInspectionCache(cfg.Node)
-	s.jobs.turn = make(chan struct{}, 1)
+	s.jobs.byPrefix = make(map[string]*jobCopy)
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
 	s.http = newLimitedServer(s.Handler(), func() int { return s.limits().conns }, cfg.Certificate, &s.cfg)

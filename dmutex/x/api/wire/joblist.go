@@ -36,6 +36,6 @@ type JobList struct {
 	Omitted int `json:"omitted,omitempty"`
 	// Attention is a phrase that names the jobs that need attention, including omitted ones.
 	Attention string `json:"attention,omitempty"`
-	// Incomplete reports that Omitted and Attention do not cover all jobs, because not all were read.
+	// Incomplete reports that Omitted and Attention may be wrong, because not all jobs were read recently.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

@@ -25,7 +25,7 @@ export class Jobs {
   attention = "";
   /** The number of jobs that match the search. */
   total = 0;
-  /** Whether the agent is still reading the list for the first time. */
+  /** Whether the agent has yet to read a part of the list. */
   isIncomplete = false;
   /** @type {Map<string, { runs: Run[], complete: boolean }>} */
   #records = new Map();
@@ -145,6 +145,6 @@ function newRow({ name }) {
 
 /** @param {JobList} list */
 function noteOf({ omitted, incomplete }) {
-  if (incomplete) return "The agent is still reading the jobs, so some are missing";
+  if (incomplete) return "The agent is reading the jobs, so this list may be incomplete or out of date";
   return omitted ? `${count(omitted, "more job is", "more jobs are")} not shown; search for part of a name` : "";
 }
