@@ -274,7 +274,7 @@ func TestTimelineWithoutARecord(t *testing.T) {
 		lock(t, f, "a", "team/<b>x", "<img src=x>").held()
 		for _, visit := range []struct{ agent, token, note string }{
 			{"k", admin, "a client keeps no record"},
-			{"a", limited, "the agent has not sent its events"},
+			{"a", limited, "this API token has a prefix"},
 		} {
 			p := open(t, browser, f.Page(visit.agent), wide, high)
 			p.signIn(visit.token)

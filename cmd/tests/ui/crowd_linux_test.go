@@ -111,7 +111,7 @@ func testSearch(t testing.TB, browser chromium) {
 		{"repo", "report", "#runs", "failed: exit status 1"},
 		{" Zeta ", "zzeta/deploy", "#holder", "n3"},
 		{"IMPORT", "old/import", "#leases", "released"},
-		{strings.Repeat("w", 80), strings.Repeat("w", 80), "#holder", "nobody"},
+		{strings.Repeat("w", 80), strings.Repeat("w", 80), "#lock-note", "check the spelling"},
 	} {
 		p.find(c.text + kb.Enter)
 		p.await(c.text+" opens "+c.name, `document.querySelector("#lock-title").innerText === `+quote(c.name))
@@ -123,6 +123,13 @@ func testSearch(t testing.TB, browser chromium) {
 	p.find("BACK")
 	p.await("the search selects jobs too", `[...document.querySelectorAll("#jobs a")].map((a) => a.innerText).join() === "backup"`)
 	p.shows("h1", "the job report has failed")
+	p.shows("#locks-note", "1 job matches")
+	p.text(`document.querySelector("#filter").select()`)
+	p.keys(kb.Backspace)
+	p.shows("#locks", "zone/0000")
+	if !p.is(focused + `.id === "filter"`) {
+		t.Error("the emptied search has lost the focus")
+	}
 }
 
 // The agent queries only a few locks for pages. A further page shows its lock from the list of all.

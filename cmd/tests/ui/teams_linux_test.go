@@ -49,6 +49,8 @@ func TestPageForgetsAToken(t *testing.T) {
 		for _, part := range []string{"#events", "#lanes", "#jobs", "#holder", "h1"} {
 			p.shows(part, "payroll")
 		}
+		p.do(chromedp.Click("#jobs a"))
+		p.shows("#runs", "failed")
 		must(t, os.WriteFile(tokens, []byte(admin+"\n"+team+"\n"), 0o600))
 		agent, err := f.Agent("a")
 		must(t, err)
@@ -59,8 +61,11 @@ func TestPageForgetsAToken(t *testing.T) {
 		p.shows("#scope", "Only names that begin with “téam/”")
 		p.shows("#lanes", "téam/mine")
 		p.lacks("payroll")
+		p.text(`(window.isBefore = true, addEventListener("popstate", () => setTimeout(() => isBefore = false, 100)), history.back())`)
+		p.await("it has gone back", `!window.isBefore && `+isLive)
+		p.lacks("payroll")
 		p.do(chromedp.Click("#sign-out"))
-		p.await("it wants the API token", wantsToken+` && sessionStorage.length === 0`)
+		p.await("it wants the API token", wantsToken+` && !sessionStorage.getItem("dmutex-token")`)
 		p.lacks("téam")
 	})
 }

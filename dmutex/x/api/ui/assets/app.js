@@ -58,14 +58,14 @@ function query() {
 async function openMatch() {
   const match = searched();
   const [cluster, list] = await Promise.all([feed.get("v1/cluster?cached&" + new URLSearchParams({ limit: MAX_FETCHED, match })), jobs.list(match)]);
-  const known = [...(cluster?.locks ?? shown.locks), ...(list?.jobs ?? []), ...(past?.spans.filter((span) => span.kind === "lease") ?? [])];
+  const known = [...(cluster?.locks ?? shown.locks), ...(list?.jobs ?? []), ...(past?.spans?.filter((span) => span.kind === "lease") ?? [])];
   if (match !== searched()) return;
   mustReveal = true;
   location.hash = addressOf(bestMatch(known.map(({ name }) => name), match) ?? match);
 }
 
 function choose() {
-  const name = readAddress();
+  const name = readAddress(feed.visit);
   if (name === selected && shown) return;
   selected = name;
   refused = "";
@@ -148,10 +148,11 @@ function showLocks(s) {
     setText(bad, lock.available ? "" : "cannot be acquired");
     setText(row.cells[3], some(lock.waiters.map((w) => w.host), lock.waiting));
   };
-  sync($("locks").tBodies[0], s.locks.slice(0, MAX_LOCKS).flatMap(rowsOf), (r) => r.key, fresh, update);
+  const listed = new Set(s.locks.toSorted((x, y) => (y.waiting > 0) - (x.waiting > 0)).slice(0, MAX_LOCKS));
+  sync($("locks").tBodies[0], s.locks.filter((lock) => listed.has(lock)).flatMap(rowsOf), (r) => r.key, fresh, update);
   $("locks").hidden = s.locks.length === 0;
   const isCrowded = s.locks.length + jobs.total >= FEW_LOCKS || plan?.omittedLocks > 0;
-  $("search").hidden = !isCrowded && !$("filter").value;
+  if (isCrowded) $("search").hidden = false; // It stays, because it may have the focus.
   setText($("locks-note"), locksNote(s));
 }
 
@@ -162,6 +163,7 @@ function locksNote(s) {
     notes.push(`The holders of ${s.locks.length ? "other " : ""}locks are ${UNKNOWN}`);
   } else if (s.locks.length === 0) {
     notes.push(part ? `No lock in use has “${printable(part)}” in its name` : "Nobody holds a lock");
+    if (part && jobs.total > 0) notes.push(`${count(jobs.total, "job matches", "jobs match")}; press Enter to open the best match`);
   }
   const more = s.omitted + Math.max(0, s.locks.length - MAX_LOCKS);
   if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; search for part of a name`);
@@ -182,7 +184,9 @@ function showLock(s) {
   $("lock-why").hidden = !why;
   setText($("lock-why"), printable(why));
   const pending = feed.isBusy ? "This lock is not in the list, and other pages keep the agent too busy to query it" : "Querying the members …";
-  setText($("lock-note"), lock || refused ? "" : pending);
+  const isUnused = lock?.available && !lock.holders.length && !lock.waiting && $("leases").hidden && $("runs").hidden;
+  const unused = isUnused ? "This page knows of no use of this name. If you expected one, check the spelling" : "";
+  setText($("lock-note"), lock || refused ? unused : pending);
   if (lock) showHolders(lock);
   if (lock) showWaiters(lock);
   if (!mustReveal) return;
@@ -298,7 +302,7 @@ async function fetchEvents() {
   const mine = ++asked;
   const answer = await feed.get("v1/events?limit=" + eventLimit);
   failed ||= !answer;
-  if (!answer && !past) setText($("events-note"), "The agent has not sent its events. An API token with a prefix cannot read them");
+  if (!answer && !past) setText($("events-note"), feed.prefix ? "An API token with a prefix cannot read the events" : "The agent has not sent its events");
   if (!answer || mine < answered) return;
   answered = mine;
   past = { ...answer, at: performance.now() };
@@ -339,12 +343,13 @@ function showTimeline() {
     filter: searched(),
   });
   timeline.show(plan, hostOf(shown.members.map((m) => m.name)), whyNoRecord());
-  showLeases($("leases"), plan.locks.find((lane) => lane.name === selected)?.leases ?? []);
+  showLeases($("leases"), plan.locks.find((lane) => lane.name === selected)?.leases ?? [], !whyNoRecord());
   showRuns($("runs"), selectedRuns, (time) => feed.ageOf(time));
 }
 
 function whyNoRecord() {
   if (shown.membership?.role === "client") return "a client keeps no record of other holders; open the page of a member";
+  if (feed.prefix) return "this API token has a prefix";
   return past || !failed ? "" : "the agent has not sent its events";
 }
 
@@ -429,7 +434,7 @@ function showLogin() {
   if ($("login").hidden === !locked) return;
   $("login").hidden = !locked;
   if (!locked) return;
-  if (feed.text) setText($("login-text"), feed.text + " The API token is in the file named by --api-token-file.");
+  if (feed.text) setText($("login-text"), feed.text + " Enter a whole line of --api-token-file, without quotes.");
   $("token").value = "";
   $("token").focus();
 }

@@ -12,6 +12,7 @@ const LONGEST_WAIT = 5000; // ms between attempts to reconnect, at most
 const HIDDEN_INTERVAL = 15000; // ms between the polls of a hidden page, whose title shows the health
 const CLOCK_JUMP = 3000; // ms by which the agent's wall clock must go back before the page follows
 const TOKEN = "dmutex-token"; // the key in the session storage
+const VISIT = "dmutex-visit"; // the key of Feed.visit
 
 export class Feed {
   // kind is connecting, live, disconnected, locked (an API token is required) or invalid (the
@@ -21,6 +22,7 @@ export class Feed {
   heard = 0; // when the last response came
   snapshotAt = 0; // when the last snapshot came, or 0 before the first one
   retryAt = 0;
+  visit = 0; // the number of tokens that this tab has forgotten
   #on;
   #query = {};
   #busyUntil = 0;
@@ -38,6 +40,7 @@ export class Feed {
     this.#on = on;
     try {
       this.#token = sessionStorage.getItem(TOKEN) ?? "";
+      this.visit = Number(sessionStorage.getItem(VISIT));
     } catch {
       // Without session storage, the user has to enter the token again after a reload.
     }
@@ -156,7 +159,11 @@ export class Feed {
     this.#stop();
     document.body.hidden = true;
     history.replaceState(null, "", location.pathname + location.search);
-    location.reload();
+    try {
+      sessionStorage.setItem(VISIT, this.visit + 1);
+    } finally {
+      location.reload();
+    }
   }
 
   #stop() {

@@ -8,22 +8,23 @@ const MAX_LEASES = 20;
 /**
  * @typedef {{ host: string, label: string, age: number, took?: number, result: string }} Row
  * @typedef {{ host: string, label?: string, shared?: boolean, slot?: number, from: number, to: number,
- *   ongoing?: boolean, reason?: string, detail?: string }} Lease
+ *   ongoing?: boolean, hasEnded?: boolean, reason?: string, detail?: string }} Lease
  */
 
 /**
  * showLeases fills a table with the leases that lanes.js has found, with the most recent one first.
  * @param {HTMLTableElement} table
  * @param {Lease[]} leases
+ * @param {boolean} hasRecord whether the page can read the agent's record of earlier leases
  */
-export function showLeases(table, leases) {
+export function showLeases(table, leases, hasRecord) {
   const omitted = leases.length > MAX_LEASES ? `, the latest ${MAX_LEASES} of ${leases.length}` : "";
-  setText(table.caption, "Leases of 2 seconds or more in the last hour" + omitted);
+  setText(table.caption, (hasRecord ? "Leases of 2 seconds or more that this agent has seen in the last hour" : "Current leases only") + omitted);
   showRows(table, leases.slice(-MAX_LEASES).toReversed().map((lease) => ({
     host: lease.host,
     label: [lease.slot ? `slot ${lease.slot}` : kindText(lease), lease.label].filter(Boolean).join(", "),
     age: -lease.from,
-    took: lease.to - lease.from,
+    took: lease.reason === "unobserved" ? undefined : lease.to - lease.from,
     result: lease.ongoing ? "held" : [endOf(lease), lease.detail].filter(Boolean).join(": "),
   })));
 }
@@ -45,8 +46,8 @@ export function showRuns(table, runs, ageOf) {
 }
 
 /** @param {Lease} lease */
-function endOf({ reason = "unknown" }) {
-  return { unobserved: "not seen since", unknown: "ended" }[reason] ?? reason.replaceAll("_", " ");
+function endOf({ reason = "unknown", hasEnded }) {
+  return { unobserved: hasEnded ? "ended" : "unknown", unknown: "ended" }[reason] ?? reason.replaceAll("_", " ");
 }
 
 /**

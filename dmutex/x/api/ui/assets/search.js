@@ -8,8 +8,14 @@ const FRAGMENT = "#lock=";
  */
 export const addressOf = (name) => FRAGMENT + encodeURIComponent(name);
 
-/** readAddress returns the name that the URL selects, or "". */
-export function readAddress() {
+/**
+ * readAddress returns the name that the URL selects, or "". It marks the entry in the browser's history, and clears
+ * an entry of an earlier visit, so that the Back button shows no name of another API token.
+ * @param {number} visit
+ */
+export function readAddress(visit) {
+  const isOwn = (history.state ?? visit) === visit;
+  history.replaceState(visit, "", location.pathname + location.search + (isOwn ? location.hash : ""));
   const text = location.hash.startsWith(FRAGMENT) ? location.hash.slice(FRAGMENT.length) : "";
   try {
     return decodeURIComponent(text);
