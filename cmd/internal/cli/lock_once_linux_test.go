@@ -409,17 +409,24 @@ func TestMessagesOfAJobThatHangs(t *testing.T) {
 	recorded.wantMessage("it is not retried in this period")
 	rerun := launch(t, api, "lock", "a b", "--once", "ever", "--", "true")
 	rerun.want(exitNoAttempts)
-	rerun.wantMessage("--attempts 2, or first run: dmutex jobs --forget 'a b'")
+	rerun.wantMessage("--attempts 2 --retry-delay 0, or first run: dmutex jobs --forget 'a b'")
 	if text := shown(t, api, "status"); !strings.Contains(text, "a b has failed") || !strings.Contains(text, `To do: see "dmutex jobs"`) {
 		t.Errorf("dmutex status prints %q, want the failed job", text)
 	}
+}
+
+func TestLockMayHaveTheNameOfAPeriod(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	launch(t, api, "lock", "db", "daily", "--", "true").want(0)
 }
 
 func TestMistakesInFlagsNameTheirCure(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"lock a --onse daily -- true": "did you mean --once?", "value a --set b --wait 25h": "at most a day",
-		"jobs --forget a --wait 2d": "at most a day",
+		"jobs --forget a --wait 2d": "at most a day", "lock a --tyr -- true": "did you mean --try?",
+		"lock a —once daily -- true": "typographic dash",
 	} {
 		p := launch(t, "127.0.0.1:1", strings.Fields(line)...)
 		p.want(exitUsage)

@@ -12,6 +12,11 @@ func NearestFlag(flags *pflag.FlagSet, text string) string {
 	if text == "" || len(text) > maxLength {
 		return ""
 	}
+	for i := 1; i < len(text); i++ { // The algorithm counts swapped letters as two edits.
+		if flag := flags.Lookup(text[:i-1] + text[i:i+1] + text[i-1:i] + text[i+1:]); flag != nil && !flag.Hidden {
+			return flag.Name
+		}
+	}
 	var names cobra.Command
 	flags.VisitAll(func(flag *pflag.Flag) {
 		names.AddCommand(&cobra.Command{Use: flag.Name, Hidden: flag.Hidden, Run: func(*cobra.Command, []string) {}})

@@ -13,7 +13,6 @@ package statedir
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 )
@@ -72,21 +71,11 @@ type FileInfo struct {
 var ErrLocked = errors.New(
 	"another node is running with this directory: stop that node, or give each node its own directory")
 
-// maxReadBytes exceeds the checkpoint of a member whose tables are full.
-const maxReadBytes = 256 << 20
-
-// Read returns the content of a file. It refuses a file that is too long to be from a node.
+// Read returns the content of a file.
 func Read(disk Disk, name string) ([]byte, error) {
 	file, err := disk.Open(name)
 	if err != nil {
 		return nil, err
-	}
-	if osFile, ok := file.(fs.File); ok {
-		if info, err := osFile.Stat(); err == nil && info.Size() > maxReadBytes {
-			return nil, errors.Join(fmt.Errorf("%s has %d bytes, so it is damaged: "+
-				"check the disk, and replace this member with an empty state directory", disk.Path(name), info.Size()),
-				file.Close())
-		}
 	}
 	text, err := io.ReadAll(file)
 	return text, errors.Join(err, file.Close())

@@ -2,6 +2,7 @@ package statedir
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/treequorum/dmutex/transport/x/durable"
 )
@@ -89,7 +91,7 @@ func (d *OS) Lock() (unlock func(), err error) {
 	dir.hideFromOthers()
 	// An overlay file system copies a file of a lower layer when it is opened for writing. A
 	// directory with a layer on top thus counts as a copy, so that removing the layer is safe.
-	if id, err := dir.root.OpenFile(IDFile, os.O_WRONLY, 0); err == nil {
+	if id, err := dir.root.OpenFile(IDFile, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
 		_ = id.Close()
 	}
 	d.locked.Store(dir)
@@ -141,10 +143,32 @@ func (d *OS) List() (names []string, err error) {
 // Open implements [Disk].
 func (d *OS) Open(name string) (file io.ReadCloser, err error) {
 	err = d.use(name, func(dir *directory) (err error) {
+		if err := dir.checkReadable(name); err != nil {
+			return err
+		}
 		file, err = dir.root.Open(name)
 		return err
 	})
 	return file, err
+}
+
+// checkReadable refuses a file that no node can have written, because reading it could block or exhaust the memory.
+func (dir *directory) checkReadable(name string) error {
+	const advice = "check the disk, and replace this member with an empty state directory"
+	limit := int64(256 << 20) // It exceeds the checkpoint of a member whose tables are full.
+	if name == LogFile {
+		limit = 2 << 30 // It exceeds ten times a full store.
+	}
+	info, err := dir.root.Stat(name)
+	switch {
+	case err != nil || info.IsDir(): // The read reports that.
+		return nil
+	case !info.Mode().IsRegular():
+		return &fs.PathError{Op: "open", Path: name, Err: errors.New("it is not a regular file: " + advice)}
+	case info.Size() > limit:
+		return &fs.PathError{Op: "open", Path: name, Err: fmt.Errorf("it has %d bytes, so it is damaged: %s", info.Size(), advice)}
+	}
+	return nil
 }
 
 // Create implements [Disk]. It ignores the umask.

@@ -31,13 +31,24 @@ func TestRealDirectoryIsLocked(t *testing.T) {
 	wantOriginal(t, mustSave(t, disk, 1), 1)
 }
 
-func TestHugeStateFileIsNotRead(t *testing.T) {
-	disk := mustSave(t, NewOS(filepath.Join(t.TempDir(), "a")), 1)
-	if err := os.Truncate(disk.Path(StateFile), 1<<30); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Open(disk, "a"); err == nil || !strings.Contains(err.Error(), "has 1073741824 bytes, so it is damaged") {
-		t.Errorf("got %v", err)
+func TestHugeFileOrPipeIsNotRead(t *testing.T) {
+	for want, damage := range map[string]func(path string) error{
+		"has 8589934592 bytes, so it is damaged": func(path string) error { return os.Truncate(path, 8<<30) },
+		"is not a regular file":                  func(path string) error { return errors.Join(os.Remove(path), syscall.Mkfifo(path, 0o600)) },
+	} {
+		for _, name := range []string{StateFile, LogFile, IDFile} {
+			disk := mustSave(t, NewOS(filepath.Join(t.TempDir(), "a")), 1)
+			if err := damage(disk.Path(name)); err != nil {
+				t.Fatal(err)
+			}
+			s, err := Open(disk, "a")
+			if err == nil {
+				s.Close()
+			}
+			if name != IDFile && !strings.Contains(fmt.Sprint(err), want) { // The content of the ID file does not matter.
+				t.Errorf("%s: got %v, want %q", name, err, want)
+			}
+		}
 	}
 }
 

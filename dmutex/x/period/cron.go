@@ -21,7 +21,7 @@ const searchYears = 50
 const starBit = 1 << 63
 
 // openEndedDay matches the start of a step such as 1/2. Kubernetes ends it on Saturday, and the parser on Sunday.
-var openEndedDay = regexp.MustCompile(`(^|,)([0-6]|[[:alpha:]]{3})/`)
+var openEndedDay = regexp.MustCompile(`(^|,)(0*[0-6]|[[:alpha:]]{3})/`)
 
 // cronTicks are the ticks of a cron expression.
 type cronTicks struct{ spec *cron.SpecSchedule }

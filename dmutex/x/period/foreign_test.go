@@ -22,8 +22,21 @@ func TestFormsOfOtherSchedulersAreNamed(t *testing.T) {
 	}
 }
 
+func TestSuggestedScheduleHasTheSameTicks(t *testing.T) {
+	for text, want := range map[string]string{
+		"0 3 * * ? *": "0 3 * * ?", "0/15 * * * ? *": "0/15 * * * ?", "0 18 ? * MON-FRI *": "0 18 ? * MON-FRI",
+		"0 0 12 ? * 2 2027": "", "0 12 ? * 2 *": "", "0 15 10 L * ?": "", "*/10 * * * * *": "", "0 0 12 * * 2": "0 12 * * 2",
+	} {
+		_, err := Parse(text)
+		_, advice, _ := strings.Cut(fmt.Sprint(err), `; write "`)
+		if got, _, _ := strings.Cut(advice, `"`); got != want || err == nil {
+			t.Errorf("%s: got %v, want the suggestion %q", text, err, want)
+		}
+	}
+}
+
 func TestStepsOfDaysEndAsInKubernetes(t *testing.T) {
-	for _, days := range []string{"1/2", "1/3", "0/2", "4/3", "mon/2", "2,5/2", "6/1", "1-5/2", "*/3"} {
+	for _, days := range []string{"1/2", "01/2", "1/3", "0/2", "4/3", "mon/2", "2,5/2", "6/1", "1-5/2", "*/3"} {
 		p, err := Parse("0 3 * * " + days)
 		theirs, _ := robfig.ParseStandard("0 3 * * " + days)
 		for tick := time.Date(2027, 1, 3, 12, 0, 0, 0, time.UTC); tick.Month() == time.January; tick = theirs.Next(tick) {

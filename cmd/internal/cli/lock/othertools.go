@@ -98,6 +98,10 @@ func ExplainFlag(err error, args []string) error {
 	return err
 }
 
+func isPastedFlag(name string) bool {
+	return strings.HasPrefix(name, "—") || strings.HasPrefix(name, "–")
+}
+
 // otherFlagOf returns the flag in an argument as otherFlagAdvice spells it.
 func otherFlagOf(arg string, unknown *pflag.NotExistError) string {
 	flag, _, _ := strings.Cut(arg, "=")
@@ -173,8 +177,11 @@ func (o *options) checkOtherSyntax() error {
 	if i := slices.IndexFunc(names, isDuration); i >= 0 && o.try {
 		return exit.Usagef("%w", errTryWithTime(names[i]))
 	}
-	if zoned := o.once + " " + names[len(names)-1]; isPeriod(zoned) {
+	if zoned := o.once + " " + names[len(names)-1]; o.once != "" && isPeriod(zoned) {
 		return exit.Usagef("the time zone is part of the period: write --once '%s'", zoned)
+	}
+	if i := slices.IndexFunc(names, isPastedFlag); i >= 0 {
+		return exit.Usagef("%q begins with a typographic dash: write -- before the name of a flag", names[i])
 	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
 	if startsCommand(names[1]) {
