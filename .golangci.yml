@@ -73,6 +73,7 @@ linters:
             - github.com/treequorum/dmutex/node/lab/times
             - github.com/treequorum/dmutex/transport/x/advice
             - github.com/treequorum/dmutex/transport/x/async
+            - github.com/treequorum/dmutex/transport/x/tomlfile
             - github.com/treequorum/dmutex/transport/x/durable
             - github.com/treequorum/dmutex/transport/x/sockets
             - github.com/treequorum/dmutex/transport/mtls # its files

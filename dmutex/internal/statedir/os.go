@@ -166,7 +166,8 @@ func (dir *directory) checkReadable(name string) error {
 	case !info.Mode().IsRegular():
 		return &fs.PathError{Op: "open", Path: name, Err: errors.New("it is not a regular file: " + advice)}
 	case info.Size() > limit:
-		return &fs.PathError{Op: "open", Path: name, Err: fmt.Errorf("it has %d bytes, so it is damaged: %s", info.Size(), advice)}
+		err = fmt.Errorf("it has %d bytes, so it is damaged: %s", info.Size(), advice)
+		return &fs.PathError{Op: "open", Path: name, Err: err}
 	}
 	return nil
 }

@@ -19,13 +19,14 @@ func explainForeign(text string) error {
 	fields := slices.DeleteFunc(strings.Fields(text), zoneWord.MatchString)
 	switch {
 	case len(fields) > 1 && fields[0] == "@every":
-		return fmt.Errorf("%q has the form of robfig/cron: write %q without @every, if it divides a day", text, fields[1])
+		return fmt.Errorf("%q has the form of robfig/cron: write %q without @every, if it divides a day",
+			text, fields[1])
 	case slices.ContainsFunc(fields, systemdForm.MatchString):
 		return fmt.Errorf("%q has a date or a time of day, like systemd's OnCalendar: name only the period in which "+
 			`the job runs once, such as daily or monthly, or the ticks in cron's form, such as "0 6,18 * * *"`, text)
 	case len(fields) > cronFields && cronTerm.MatchString(fields[cronFields]):
-		return fmt.Errorf("%q has six fields or more, as in Quartz or AWS: a cron expression has five, without seconds "+
-			"and years, and Sunday is 0%s", text, suggestFiveFields(fields))
+		return fmt.Errorf("%q has six fields or more, as in Quartz or AWS: a cron expression has five, "+
+			"without seconds and years, and Sunday is 0%s", text, suggestFiveFields(fields))
 	}
 	return nil
 }

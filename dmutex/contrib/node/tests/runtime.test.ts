@@ -63,15 +63,16 @@ test("the loss of an outer lease cancels the wait for an inner one", async () =>
   assert.ok(performance.now() - began < 20_000);
 });
 
+async function afterLoss(work) {
+  await using lease = await acquire("using", { ttl: 500 });
+  block(500);
+  await work(lease);
+}
+
 test("await using reports a loss, even one that its block has caught", async () => {
-  const after = async (work) => {
-    await using lease = await acquire("using", { ttl: 500 });
-    block(500);
-    await work(lease);
-  };
-  await assert.rejects(after(() => {}), lost);
-  await assert.rejects(after((lease) => lease.set("a").catch(() => {})), lost);
-  await assert.rejects(after((lease) => lease.check()), ({ error }) => error.code === "not_held");
+  await assert.rejects(afterLoss(() => {}), lost);
+  await assert.rejects(afterLoss((lease) => lease.set("a").catch(() => {})), lost);
+  await assert.rejects(afterLoss((lease) => lease.check()), ({ error }) => error.code === "not_held");
 });
 
 test("a leader that is stopped after a loss returns", async () => {

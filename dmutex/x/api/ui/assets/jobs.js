@@ -41,7 +41,9 @@ export class Jobs {
    * @param {import("./clocks.js").Clocks} clocks
    */
   constructor(section, feed, clocks) {
-    [this.#section, this.#feed, this.#clocks] = [section, feed, clocks];
+    this.#section = section;
+    this.#feed = feed;
+    this.#clocks = clocks;
   }
 
   /**
