@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -42,6 +44,17 @@ func (st *site) agreed(s *service, all votes) verdicts {
 	return agreed
 }
 
+// covers reports whether v has all of the other verdicts. A record that is in order for v is then in order
+// for those too, because no change is due for the lack of a verdict.
+func (v verdicts) covers(other verdicts) bool {
+	for addr, verdict := range other {
+		if v[addr] != verdict {
+			return false
+		}
+	}
+	return true
+}
+
 // reconcileLoop updates a DNS record whenever the sites' check results call for a change. It
 // returns when counts is closed.
 func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan votes) {
@@ -49,14 +62,16 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 	var until time.Time     // The time at which the record must be read again.
 	var backoff time.Duration
 	var r reader
-	for all := range counts {
-		agreed := st.agreed(s, all)
-		upToDate := maps.Equal(agreed, reconciled) && time.Now().Before(until)
+	feed := &verdictFeed{counts: counts, agree: func(all votes) verdicts { return st.agreed(s, all) }}
+	for agreed, ok := feed.next(); ok; agreed, ok = feed.next() {
+		upToDate := reconciled.covers(agreed) && time.Now().Before(until)
 		if len(agreed) == 0 || upToDate {
 			reconciled = agreed
 			continue
 		}
-		done, err := st.reconcile(ctx, s, &r, agreed)
+		current, stop := feed.while(ctx, agreed)
+		done, err := st.reconcile(ctx, current, s, &r, agreed)
+		stop()
 		reconciled = nil
 		if done {
 			reconciled = agreed
@@ -73,15 +88,30 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 }
 
 // reconcile takes this site's turn with a record, and makes one change if that is needed. It returns true
-// if this site has nothing more to do for these verdicts.
-func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed verdicts) (done bool, err error) {
-	readTime, prefix := quickReadTime, st.notePrefix(s, agreed)
-	if r.isSlow { // A site that cannot reach the DNS server must not hold the lock while it finds that out.
-		readTime = opTimeout
-		if _, err := r.read(ctx, s, readTime); err != nil {
+// if this site has nothing more to do for these verdicts. The context current ends with them.
+func (st *site) reconcile(ctx, current context.Context, s *service, r *reader, agreed verdicts) (done bool, _ error) {
+	if r.readAt.IsZero() { // The notes from before this site's start can have any age, so they count as seen.
+		notes, err := st.node.Mutex(s.lockName()).Peek(ctx)
+		if err != nil {
 			return false, err
 		}
+		r.findNote(notes, "")
 	}
+	if r.mustReadAlone() {
+		if err := r.read(ctx, s); err != nil {
+			return false, err
+		}
+		_, isDue := plan(s, agreed, r.contents)
+		if _, isKept := firstPublished(s, agreed, r.contents, down); !isDue && !isKept {
+			return true, nil
+		}
+	}
+	return st.awaitTurn(ctx, current, s, r, agreed)
+}
+
+// awaitTurn calls takeTurn under the lock, unless current ends first. A change thus does not wait behind the
+// turns for earlier verdicts.
+func (st *site) awaitTurn(ctx, current context.Context, s *service, r *reader, agreed verdicts) (done bool, _ error) {
 	// Every site that agrees queues for the lock, so another site continues if the holder dies.
 	m := st.node.Mutex(s.lockName(),
 		dmutex.WithMaxWait(opTimeout),
@@ -89,31 +119,62 @@ func (st *site) reconcile(ctx context.Context, s *service, r *reader, agreed ver
 		dmutex.WithLongHold(),
 		dmutex.WithToken(),
 	)
-	err = m.Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
-		notes, err := lease.Value(ctx)
-		done = err == nil && r.findNote(notes, prefix)
-		if done || err != nil {
-			return err
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stay := context.AfterFunc(current, cancel)
+	isFirst, isOwnTurn := true, false
+	turn := func(ctx context.Context, lease *dmutex.Lease) (err error) {
+		isOwnTurn = stay()
+		if isOwnTurn {
+			done, err = st.takeTurn(ctx, lease, s, r, agreed, isFirst)
 		}
-		current, err := r.read(ctx, s, readTime)
-		if err != nil {
-			return err
-		}
-		if c, due := plan(s, agreed, current); due && !st.cfg.dryRun {
-			if err := r.writeNotes(ctx, lease); err != nil {
-				return err
-			}
-			if current, err = st.apply(ctx, lease, s, current, c); err != nil {
-				return err
-			}
-		}
-		done = st.conclude(s, agreed, current)
-		if !done {
-			return nil
-		}
-		return r.leaveNote(ctx, lease, prefix)
-	})
+		return err
+	}
+	err := m.TryDo(ctx, turn)
+	if !isOwnTurn && errors.Is(err, dmutex.ErrBusy) {
+		isFirst = false
+		err = m.Do(ctx, turn)
+	}
+	if !isOwnTurn && current.Err() != nil {
+		return false, nil
+	}
 	return done, err
+}
+
+// takeTurn is the part of reconcile that needs the lock. isFirst reports that the site has not waited for it.
+func (st *site) takeTurn(
+	ctx context.Context, lease *dmutex.Lease, s *service, r *reader, agreed verdicts, isFirst bool,
+) (done bool, _ error) {
+	prefix := st.notePrefix(s, agreed)
+	// The servers for the probable change are checked during the reads.
+	var confirmed func() error
+	probable, isProbable := plan(s, agreed, r.contents)
+	if isProbable && !st.cfg.dryRun {
+		confirmed = st.confirm(ctx, s, probable.conditions)
+	}
+	read := sync.OnceValue(func() error { return r.read(ctx, s) })
+	notes := async(func() (dmutex.Value, error) { return lease.Value(ctx) })
+	if isProbable && isFirst { // Other sites have hardly made the change, so the read does not await their notes.
+		_ = read()
+	}
+	if v, err := notes(); err != nil || r.findNote(v, prefix) {
+		return err == nil, err
+	}
+	if err := read(); err != nil {
+		return false, err
+	}
+	if c, due := plan(s, agreed, r.contents); due && !st.cfg.dryRun {
+		if confirmed == nil || !slices.Equal(c.conditions, probable.conditions) {
+			confirmed = st.confirm(ctx, s, c.conditions)
+		}
+		if err := st.apply(ctx, lease, s, r, c, confirmed); err != nil {
+			return false, err
+		}
+	}
+	if !st.conclude(s, agreed, r.contents) {
+		return false, nil
+	}
+	return true, r.leaveNote(ctx, lease, prefix)
 }
 
 // conclude reports whether this site will make no further change. It logs what then remains wrong.
@@ -131,50 +192,52 @@ func (st *site) conclude(s *service, agreed verdicts, current recordContents) bo
 	return true
 }
 
-// apply makes a change to the record that was read under the lock, and returns the record afterward. The
-// wait for the lock may have been long, so apply first checks the servers and counts the votes again.
+// apply makes a change to the record that r has read under the lock, and reads it again. The wait for the
+// lock may have been long, so apply first awaits a new check of the servers, and counts the votes again.
 // The votes, which are the other sites' check results, are counted last so that they are recent.
 func (st *site) apply(
-	ctx context.Context, lease *dmutex.Lease, s *service, current recordContents, c change,
-) (recordContents, error) {
-	skip := func(why string) (recordContents, error) {
+	ctx context.Context, lease *dmutex.Lease, s *service, r *reader, c change, confirmed func() error,
+) error {
+	skip := func(why string) error {
 		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
-		return current, nil
+		return nil
 	}
-	confirmed := st.confirm(ctx, s, c.conditions)
 	token, err := lease.Token(ctx)
 	if err != nil {
-		return current, fmt.Errorf("get a fencing token: %w", err)
+		return fmt.Errorf("get a fencing token: %w", err)
 	}
 	if err := confirmed(); err != nil {
 		return skip(err.Error())
 	}
-	all, err := st.count(ctx)
-	if err != nil {
-		return current, err
+	counted := async(func() (votes, error) { return st.count(ctx) })
+	notesErr := r.writeNotes(ctx, lease)
+	all, err := counted()
+	if err := cmp.Or(notesErr, err); err != nil {
+		return err
 	}
 	agreed := st.agreed(s, all)
-	if !c.isDue(s, agreed, current) {
+	if !c.isDue(s, agreed, r.contents) {
 		return skip("the votes have changed")
 	}
 	// Lease.Context reads the clock, so it detects a lease that expired while this process was
 	// paused.
 	if err := context.Cause(lease.Context()); err != nil {
-		return current, err
+		return err
 	}
-	if err := s.record.write(ctx, current, c, token); err != nil {
-		return current, fmt.Errorf("%s %s: %w", c.action, c.addr, err)
+	if err := s.record.write(ctx, r.contents, c, token); err != nil {
+		return fmt.Errorf("%s %s: %w", c.action, c.addr, err)
 	}
 	cause := c.conditions[0]
 	st.recordDecision(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
 		"why", c.reason(), "votes", all[votePrefix(cause.verdict, s, cause.addr)], "token", token)
 	// Treat a write without effect as an error. Otherwise the sites would repeat it without a
 	// backoff.
-	if current, err = s.read(ctx); err == nil && c.isDue(s, agreed, current) {
+	err = r.read(ctx, s)
+	if err == nil && c.isDue(s, agreed, r.contents) {
 		err = fmt.Errorf("%s %s: the write succeeded, but the record is unchanged", c.action, c.addr)
 	}
 	st.requestCount() // Another change may be due now.
-	return current, err
+	return err
 }
 
 // confirm starts a check of the server in each condition. It returns a function that waits for the

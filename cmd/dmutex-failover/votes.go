@@ -143,7 +143,8 @@ func (st *site) count(ctx context.Context) (votes, error) {
 // countLoop collects the check results of all sites regularly, and after each requestCount.
 // Each channel holds only the latest count. The channels are closed when ctx ends.
 func (st *site) countLoop(ctx context.Context, counts []chan votes) {
-	interval := pollInterval * time.Duration(max(votesPerPoll, len(st.cfg.node.Peers)*st.cfg.addresses())) / votesPerPoll
+	total := len(st.cfg.node.Peers) * st.cfg.addresses()
+	interval := pollInterval * time.Duration(max(votesPerPoll, total)) / votesPerPoll
 	for ctx.Err() == nil {
 		next := time.After(interval)
 		// Ignore the error: a failed count has no votes, so this site changes no DNS record. The
