@@ -219,7 +219,8 @@ func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table
 	if isRate {
 		t.add(redlockSetting, col.title, figure{c.label, operations / d.Seconds(), showRate})
 	} else {
-		t.add(callersSetting, col.title, figure{c.label, (preciseCPU(pids) - before + ofChildren) / operations, showTime})
+		used := preciseCPU(pids) - before + ofChildren
+		t.add(callersSetting, col.title, figure{c.label, used / operations, showTime})
 	}
 	return errors.Join(err, p.wait())
 }

@@ -75,7 +75,7 @@ func lockerDriver(locks *dmutex.Locker) driver {
 			return err
 		},
 		watch: func(ctx context.Context, name string) {
-			for range locks.Mutex(name).Watch(ctx) { //nolint:revive,errcheck // Only the cost of the watch matters.
+			for range locks.Mutex(name).Watch(ctx) { //nolint:errcheck // Only the cost of the watch matters.
 			}
 		},
 	}

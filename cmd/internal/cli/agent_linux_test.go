@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -87,7 +88,7 @@ func TestLogInTheJournalHasNoTimestamps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, inodeOffset := range map[string]uint64{"<6>level=info": 0, "time=\"": 1} {
+	for want, inodeOffset := range map[string]uint64{"^(<6>level=info|<4>level=warn)": 0, `^time="`: 1} {
 		journal, stderr, err := os.Pipe()
 		var stat unix.Stat_t
 		if err = errors.Join(err, unix.Fstat(int(stderr.Fd()), &stat)); err != nil {
@@ -98,8 +99,8 @@ func TestLogInTheJournalHasNoTimestamps(t *testing.T) {
 		if err := errors.Join(cmd.Start(), stderr.Close()); err != nil {
 			t.Fatal(err)
 		}
-		got := make([]byte, len(want))
-		if _, err := io.ReadFull(journal, got); string(got) != want {
+		got := make([]byte, 20)
+		if _, err := io.ReadFull(journal, got); !regexp.MustCompile(want).Match(got) {
 			t.Errorf("the log begins with %q (%v), want %q", got, err, want)
 		}
 		_, _, _ = cmd.Process.Kill(), cmd.Wait(), journal.Close()

@@ -91,6 +91,13 @@ func holdRemotely(d time.Duration) loadFunc {
 	}
 }
 
+// holdAsNewCaller needs connections of its own, which the leases of one caller would share.
+func (l *load) holdAsNewCaller(ctx context.Context, name string) error {
+	caller := l.newLocalCaller(name)
+	defer caller.client.Close()
+	return try(ctx, caller.locks.Mutex(name), sleepFor(time.Second))
+}
+
 func (l *load) writeAndDelete(ctx context.Context, name string) error {
 	return l.node.Mutex(name, dmutex.WithToken()).Do(ctx, func(ctx context.Context, lease *dmutex.Lease) error {
 		return cmp.Or(lease.Update(ctx, setTo(name)), lease.Update(ctx, setTo("")))

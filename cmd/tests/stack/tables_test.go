@@ -106,7 +106,7 @@ func connectionTables() []boundedTable {
 		{name: "send queues", extraTrips: 1, bounds: "node.maxFree", limits: lab.Limits{SendRate: 2 << 20}, rate: 1, operation: (*load).overflowQueues, full: errEvicted},
 		{name: "handshakes", rate: 200, operation: staySilent(simhost.PeerPort), full: errEvicted},
 		{name: "connections of the API", inServer: true, rate: 50, operation: staySilent(simhost.APIPort), full: errEvicted},
-		{name: "callers of the API", inServer: true, rate: 50, operation: holdRemotely(time.Second), full: busy, shared: true},
+		{name: "callers of the API", inServer: true, rate: 50, operation: (*load).holdAsNewCaller, full: busy, shared: true},
 		{name: "ended leases", inServer: true, bounds: "server.maxEnded history.MaxEntries", rate: 120, operation: holdRemotely(0)},
 		{name: "status pages", inServer: true, bounds: "server.maxCached", rate: 30, operation: (*load).showPage, full: busy},
 	}

@@ -63,7 +63,7 @@ func TestCallsWithoutALeaseAreSentOnce(t *testing.T) {
 			0 A GET a%2Fb%20c -> ok
 			0 A GET %2E -> ok
 			0 A GET %2E%2E/value -> ok
-			0 A GET /v1/jobs?after=&limit=10000&prefix=a%26 -> ok
+			0 A GET /v1/jobs?after=&limit=10000&match=&prefix=a%26 -> ok
 			0 A x/force {who:me,lease_id:i} -> ok lock:"x",host:"h",node:"n",request_id:"r",lease_id:"i"
 			0 = {x h n r i} <nil>
 			0 A GET /v1/jobs?name=a%26 -> ok jobs:[{name:"h"}]
