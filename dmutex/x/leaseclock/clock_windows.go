@@ -1,6 +1,7 @@
 package leaseclock
 
 import (
+	"syscall"
 	"time"
 	"unsafe"
 
@@ -19,8 +20,8 @@ var (
 // See https://learn.microsoft.com/windows/win32/sysinfo/acquiring-high-resolution-time-stamps
 func Now() time.Duration {
 	var counter, frequency int64
-	// Neither call can fail on a supported version of Windows.
-	_, _, _ = queryCounter.Call(uintptr(unsafe.Pointer(&counter)))
-	_, _, _ = queryFrequency.Call(uintptr(unsafe.Pointer(&frequency)))
+	// Neither call can fail on a supported version of Windows. The method Call would allocate.
+	_, _, _ = syscall.SyscallN(queryCounter.Addr(), uintptr(unsafe.Pointer(&counter)))
+	_, _, _ = syscall.SyscallN(queryFrequency.Addr(), uintptr(unsafe.Pointer(&frequency)))
 	return time.Duration(counter/frequency)*time.Second + time.Duration(counter%frequency*int64(time.Second)/frequency)
 }

@@ -61,7 +61,7 @@ func TestTLSVerifiesTheNameAndExplainsMistakes(t *testing.T) {
 		"the IP address":  {"https://127.0.0.1" + secure, trust, "use a host that the agent's certificate lists"},
 		"another CA":      {"https://agents.example" + secure, otherCA, "--api-ca-file"},
 		"an expired one":  {"https://agents.example" + secure, later, "check the clock"},
-		"HTTP to TLS":     {"agents.example" + secure, nil, "requires TLS: write its address as https://"},
+		"HTTP to TLS":     {"http://agents.example" + secure, nil, "requires TLS: write its address as https://"},
 		"TLS to HTTP":     {"https://agents.example" + plain, trust, "does not use TLS"},
 		"after a bad one": {"https://other.example" + secure + ",https://agents.example" + secure, trust, "busy"},
 	} {
