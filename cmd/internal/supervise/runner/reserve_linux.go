@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/metrics"
+	"sync"
 	"syscall"
 	"unsafe"
 
@@ -53,6 +54,8 @@ func countThreads() int {
 // startThreads occupies threads until the runtime has the given number of them. The runtime never
 // ends an idle thread.
 func startThreads(total int) error {
+	var occupants sync.WaitGroup
+	defer occupants.Wait() // Until they have ended, the runtime would have to start further threads.
 	release := make(chan struct{})
 	defer close(release)
 	occupied := make(chan struct{})
@@ -60,12 +63,12 @@ func startThreads(total int) error {
 		if err := checkMemory(); err != nil { // In a program that uses the C library, a thread takes many megabytes.
 			return err
 		}
-		go func() {
+		occupants.Go(func() {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			occupied <- struct{}{}
 			<-release
-		}()
+		})
 		<-occupied
 	}
 	return checkMemory()
