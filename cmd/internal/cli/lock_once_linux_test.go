@@ -83,7 +83,7 @@ func TestCallersDuringARetryDelay(t *testing.T) {
 	for _, flags := range [][]string{{"--try"}, {"--wait", "0"}, {"--wait", "1s"}} {
 		p := launch(t, api, job(flags...)...)
 		p.want(exitBusy)
-		p.wantMessage("a was deferred for ")
+		p.wantMessage(`lock "a" is busy: the job was deferred for `)
 	}
 	launch(t, api, job("--try", "--busy-status", "0")...).want(0)
 
@@ -97,7 +97,7 @@ func TestCallersDuringARetryDelay(t *testing.T) {
 
 	launch(t, api, "lock", "a", "--once", "ever", "--retry-delay", "0", "--", "false").want(1)
 	text := atTerminal(t, api, job("--retry-delay", "1500ms", "--max-hold", "2s")...)
-	if !strings.HasPrefix(text, "dmutex: waiting for the next attempt: a was deferred for ") || !strings.Contains(text, "ran") {
+	if !strings.HasPrefix(text, "dmutex: waiting for the next attempt of a: the job was deferred for ") || !strings.Contains(text, "ran") {
 		t.Errorf("at a terminal it wrote %q, want the reason for the delay and a run", text)
 	}
 }

@@ -17,7 +17,8 @@ func testUnit(t testing.TB, bin string) {
 	text := read(t, "cmd/dmutex/packaging/dmutex-agent.service")
 	keys := unitKeys(t, text)
 	for key, want := range map[string]string{
-		"[Service]Type": "notify", "[Service]NotifyAccess": "main", "[Service]ExecReload": `/bin/sh -c 'kill -HUP "$MAINPID"'`,
+		"[Service]Type": "notify", "[Service]NotifyAccess": "exec",
+		"[Service]ExecReload":               `/bin/sh -c 'kill -HUP "$MAINPID"'` + "\n" + `/bin/sh -c 'exec dmutex agent --check --config /etc/dmutex/agent.toml >/dev/null'`,
 		"[Service]RestartPreventExitStatus": "64", "[Service]NoNewPrivileges": "yes", "[Service]ProtectSystem": "strict",
 		"[Install]WantedBy": "multi-user.target", "[Service]StateDirectory": "dmutex", "[Service]StateDirectoryMode": "0700",
 		"[Service]Group": "dmutex-users", "[Service]RuntimeDirectory": "dmutex", "[Service]RuntimeDirectoryPreserve": "yes",

@@ -100,7 +100,10 @@ func unitKeys(t testing.TB, text string) map[string]string {
 		case !ok || section == "":
 			t.Errorf("%q is not a valid line in a unit", line)
 		default:
-			if _, twice := keys[section+key]; twice && key != "ExecReload" { // systemd runs each of those.
+			switch earlier, twice := keys[section+key]; {
+			case twice && key == "ExecReload": // systemd runs each of those.
+				value = earlier + "\n" + value
+			case twice:
 				t.Errorf("%s %s is set twice", section, key)
 			}
 			keys[section+key] = value

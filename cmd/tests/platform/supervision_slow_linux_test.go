@@ -106,7 +106,7 @@ func TestCrowdedHost(t *testing.T) {
 func TestExceptionsOfSupervisionAreNeeded(t *testing.T) {
 	needUtilities(t)
 	causes := []scenario{ // They are in the order of the exceptions.
-		fixed(stubbornScript, exitByItself(first)),
+		fixed(escapingScript, exitByItself(first)),
 		fixed(stubbornScript, send(first, syscall.SIGSTOP, theLock), forceUnlock(first)),
 		fixed(escapingScript, send(first, syscall.SIGSTOP, both)),
 	}
