@@ -149,7 +149,7 @@ func TestEveryBoundedTableIsListed(t *testing.T) {
 func limitsInSource(t *testing.T) (bounds []string) {
 	comparison := regexp.MustCompile(`len\([^()]+\) (?:[<>]=?|==) (?:\d\*)?(\w+\.)?([mM]ax[A-Z]\w*)`)
 	field := regexp.MustCompile(`cfg\.Limits\.([A-Z]\w*)`)
-	excluded := regexp.MustCompile(`^(cmd|docs)/|/(lab|contrib)/|_test\.go$`)
+	excluded := regexp.MustCompile(`^(bin|cmd|docs)/|/(lab|contrib)/|_test\.go$`)
 	root := os.DirFS("../../..")
 	err := fs.WalkDir(root, ".", func(file string, _ fs.DirEntry, err error) error {
 		if err != nil || path.Ext(file) != ".go" || excluded.MatchString(file) {
