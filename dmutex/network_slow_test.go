@@ -403,6 +403,7 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	testutil.Eventually(t, "n03 to be gone", func() bool { return !seen() })
+	last.NoStateDir = last.StateDir == ""
 	again, err := Start(last)
 	if err != nil {
 		t.Fatal(err)
