@@ -41,7 +41,7 @@ func (c *cluster) resolveTo(members ...string) {
 // callRemote starts a dmutex command on the host of n3 that uses the name "agents".
 func (c *cluster) callRemote(command string, args ...string) *program {
 	c.t.Helper()
-	return c.dmutex("n3", append([]string{command, "--api", "agents:7980"}, args...)...)
+	return c.dmutex("n3", append([]string{command, "--api", "http://agents:7980"}, args...)...)
 }
 
 // pauseAgent makes callers choose another agent, until resume is called.
@@ -158,7 +158,7 @@ func TestRemoteGuardActsAlone(t *testing.T) {
 			check(t, func(t testing.TB) {
 				c, j := startRemote(t), newJournal(t)
 				c.resolveTo("n1")
-				holder := c.job("n3", "lock", "job", "--api", "agents:7980", "--", "sh", "-c", stubborn(j))
+				holder := c.job("n3", "lock", "job", "--api", "http://agents:7980", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 				waiter := c.callRemote("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 				c.awaitCallers("n1", 1, 1)
