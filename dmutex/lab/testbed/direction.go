@@ -58,12 +58,16 @@ func newDirection(seed uint64, from, to string, link Link) *Direction {
 	}
 }
 
-// change lets f modify the Link atomically.
+// change lets f modify the Link atomically. The queue of the link remains, unless its bandwidth
+// changes.
 func (d *Direction) change(f func(now *Link)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	bandwidth := d.link.BytesPerSecond
 	f(&d.link)
-	d.busyUntil = time.Time{}
+	if d.link.BytesPerSecond != bandwidth {
+		d.busyUntil = time.Time{}
+	}
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
