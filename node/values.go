@@ -192,6 +192,19 @@ func (h valueHost) Send(to string, m *value.Message) {
 	}
 }
 
+func (h valueHost) Answered(from string, sent int64) {
+	if p := h.n.env.peer(from); p != nil {
+		h.n.env.noteAnswer(p, Instant(sent))
+	}
+}
+
+func (h valueHost) RetryFrom(to string, sent int64) int64 {
+	if p := h.n.env.peer(to); p != nil {
+		return int64(h.n.env.retryFrom(p, Instant(sent)))
+	}
+	return sent
+}
+
 func (h valueHost) HighWater(lock string) uint64 { return h.n.member.markOf(lock) }
 
 func (h valueHost) HighestToken() uint64 {

@@ -42,6 +42,8 @@
 //	V1  Rounds
 //	    - A round is complete when a majority of the voters of one configuration has replied.
 //	    - All of these replies must name the version of that configuration.
+//	    - The request is repeated to each voter whose reply has been missing for P/8, unless that voter
+//	      is still answering earlier messages (R16).
 //	V2  Promises
 //	    - A writer begins with a Read under a new ballot.
 //	    - A member promises a ballot only if it would accept that number as a fencing token.

@@ -211,6 +211,7 @@ func TestEveryMutantIsListed(t *testing.T) {
 	listed["RestsWithRequest"], listed["NotWoken"] = true, true
 	listed["ReclaimedUnderAnyVersion"], listed["ReclaimsOutlastVersion"] = true, true
 	listed["ReclaimedBesideOmittedGrants"], listed["OtherListIgnored"] = true, true
+	listed["QueuedIsLost"], listed["AnswersHideLoss"], listed["PunctualAnswersPostpone"] = true, true, true
 	for _, f := range mutant.Names() {
 		if !listed[f] {
 			t.Errorf("%v: want it in findings or in scenarios", f)
