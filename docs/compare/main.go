@@ -43,7 +43,7 @@ func main() {
 	flag.StringVar(&o.faults, "faults", "",
 		"instead of the benchmark, run jobs under faults, as root; `SYSTEM` is dmutex, etcd, consul or all")
 	flag.StringVar(&o.overload, "overload", "",
-		"instead of the benchmark, offer up to ten times the capacity, as root; `SYSTEM` is dmutex or all")
+		"instead of the benchmark, offer up to ten times the capacity, as root; `SYSTEM` is dmutex, http or all")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error

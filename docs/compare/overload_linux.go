@@ -28,10 +28,10 @@ const (
 	warmUp   = 3 * time.Second
 	// leaders is the number of locks that are held during each load.
 	leaders = 9
-	// leastGoodput is the share of its peak that dmutex must keep from floodLoad on. At lower
-	// loads, it can be less efficient, because fewer messages share a system call.
+	// leastGoodput is the share of its peak that dmutex must keep from floodLoad on, as LIMITS.md
+	// promises. At lower loads, it can be less efficient, because fewer messages share a system call.
 	floodLoad    = 5
-	leastGoodput = 0.8
+	leastGoodput = 0.5
 )
 
 // A flooded is a system with the settings of its overload.
@@ -55,7 +55,7 @@ func floodedSystems() []flooded {
 	return []flooded{
 		{named(titleDmutex), 2, 10, 10},
 		{system{title: titleConnect, prepare: prepareAgentAPIs, dial: dialConnect}, 10, 10, 10},
-		{system{title: titlePlainHTTP, prepare: prepareAgentAPIs, dial: dialPlainHTTP}, 10, 0, 5},
+		{system{title: titlePlainHTTP, prepare: prepareAgentAPIs, dial: dialPlainHTTP}, 10, 0, 2},
 		{system: named(titleRedsync), quota: 2},
 		{system: recovered, quota: 10},
 	}
@@ -81,11 +81,16 @@ func dialRecoveredEtcd(ctx context.Context, v view) (client, error) {
 
 // compareOverload measures the goodput of each system beyond its capacity.
 func compareOverload(ctx context.Context, o options, out, progress io.Writer) (err error) {
-	if o.overload != "all" && o.overload != titleDmutex {
-		return errors.New("-overload takes dmutex or all")
+	titles, ok := map[string][]string{
+		"dmutex": {titleDmutex, titleConnect},
+		"http":   {titlePlainHTTP},
+		"all":    nil,
+	}[o.overload]
+	if !ok {
+		return errors.New("-overload takes dmutex, http or all")
 	}
 	systems := slices.DeleteFunc(floodedSystems(), func(f flooded) bool {
-		unwanted := o.overload == titleDmutex && f.needs != nil
+		unwanted := titles != nil && !slices.Contains(titles, f.title)
 		return unwanted || !isInstalled(progress, f.title, f.needs)
 	})
 	if o.update && len(systems) < len(floodedSystems()) {

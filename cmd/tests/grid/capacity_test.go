@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// eachRow runs a subtest in virtual time for each row, two at a time. It passes the capacity for the
-// row's calls, in calls per second.
-func eachRow(t *testing.T, rows []row, run func(t *testing.T, r row, capacity float64)) {
+// eachRow runs a subtest for each row, two at a time. The subtest boots a world in virtual time for
+// each of the row's seeds. It passes the capacity for the row's calls, in calls per second.
+func eachRow(t *testing.T, rows []row, seeds func(row) uint64, run func(w *world, capacity float64)) {
 	t.Helper()
+	test := t.Name()
 	var known capacities
 	var subtests sync.WaitGroup
 	turns := make(chan struct{}, 2)
@@ -24,11 +25,24 @@ func eachRow(t *testing.T, rows []row, run func(t *testing.T, r row, capacity fl
 			t.Run(r.String(), func(t *testing.T) {
 				// An agent answers repeated watches itself, but the first ones need the members.
 				capacity := min(known.of(t, r.kind, r.way), known.of(t, r.kind, embedded))
-				synctest.Test(t, func(t *testing.T) { run(t, r, capacity) })
+				for i := range seeds(r) {
+					synctest.Test(t, func(t *testing.T) { run(boot(t, r, *seed+i), capacity) })
+				}
+				if t.Failed() {
+					t.Log(replay(test, r))
+				}
 			})
 		})
 	}
 	subtests.Wait()
+}
+
+func oneSeed(row) uint64 { return 1 }
+
+// replay says how to repeat a row of a test. A seed does not determine the order of goroutines, so
+// the command runs the row several times.
+func replay(test string, r row) string {
+	return fmt.Sprintf("replay: go test -tags slow ./cmd/tests/grid -all -v -seed %d -count 5 -run '%s/%s'", *seed, test, r.pattern())
 }
 
 // capacities measures the capacity once for each kind of call and way of calling.
@@ -46,7 +60,7 @@ func (c *capacities) of(t *testing.T, k kind, w way) float64 {
 		c.measured = make(map[string]float64)
 	}
 	if c.measured[short.String()] == 0 {
-		synctest.Test(t, func(t *testing.T) { c.measured[short.String()] = boot(t, short).capacity() })
+		synctest.Test(t, func(t *testing.T) { c.measured[short.String()] = boot(t, short, 1).capacity() })
 	}
 	return c.measured[short.String()]
 }

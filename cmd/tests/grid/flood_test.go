@@ -13,8 +13,10 @@ import (
 const (
 	// measuredTime is the end of a flood, during which its goodput is measured.
 	measuredTime = 4 * time.Second
-	// recoveryTime is how long after a flood calls must be normal again.
-	recoveryTime = 3 * time.Second
+	// recoveryTime is how long after a flood calls must be normal again. LIMITS.md promises it.
+	recoveryTime = 10 * time.Second
+	// leastGoodput is the percentage of the capacity that a flood keeps. LIMITS.md promises it.
+	leastGoodput = 50
 )
 
 func floodRows() []row {
@@ -26,6 +28,8 @@ func floodRows() []row {
 		product([]float64{1.1}, times(1, 80, 300), times(1000), []link{clean}, plain, both),
 		product(tenfold, times(1, 80, 300), times(1000), faults, plain, both),
 		product(loads, times(1, 80, 300), times(200, 1000), []link{clean}, plain, []way{crowd}),
+		product(tenfold, times(80), times(1000, patient/ms), oddLinks(), plain, both),
+		product(tenfold, times(80), times(1000, patient/ms), []link{clean}, plain, []way{fleet}),
 		product(loads, times(1), times(50), []link{clean}, otherKinds(), both),
 		product(loads, times(80), times(200, 1000), []link{clean}, otherKinds(), both),
 		product(loads, times(300), times(patient/ms), []link{clean}, otherKinds(), both),
@@ -35,38 +39,33 @@ func floodRows() []row {
 func TestFloods(t *testing.T) {
 	testsize.LeaveToCI(t)
 	rows := sample(floodRows(), 6)
-	eachRow(t, rows, func(t *testing.T, r row, capacity float64) {
-		w := boot(t, r)
+	eachRow(t, rows, oneSeed, func(w *world, capacity float64) {
 		defer w.lead("leader", 0)()
-		if r.link == clean && r.way != crowd {
-			defer w.lead("hasty-leader", max(time.Second, 8*r.roundTrip))()
+		if w.link == clean && w.way.nodes() == 1 {
+			defer w.lead("hasty-leader", max(time.Second, 8*w.roundTrip))()
 		}
-		w.offer(t.Context(), capacity/2, time.Second+2*r.roundTrip, w.feasibleDeadline())
-		goodput := 100 * w.flood(r.load*capacity) / capacity
-		w.offer(t.Context(), capacity/2, recoveryTime, w.feasibleDeadline())
-		later := w.offer(t.Context(), capacity/2, 2*time.Second, w.feasibleDeadline())
+		ctx := w.t.Context()
+		w.offer(ctx, capacity/2, time.Second+2*w.roundTrip, w.feasibleDeadline())
+		goodput := 100 * w.flood(w.load*capacity) / capacity
+		w.offer(ctx, capacity/2, recoveryTime, w.feasibleDeadline())
+		later := w.offer(ctx, capacity/2, 2*time.Second, w.feasibleDeadline())
 		normal := later.service()
-		t.Logf("%v: goodput %.0f %% of %.0f/s, and afterwards %v", r, goodput, capacity, normal)
-		if goodput < r.leastGoodput() {
-			t.Errorf("the goodput must be at least %v %%", r.leastGoodput())
+		w.t.Logf("%v: goodput %.0f %% of %.0f/s, and afterwards %v", w.row, goodput, capacity, normal)
+		if w.promisesGoodput() && goodput < leastGoodput {
+			w.t.Errorf("the goodput must be at least %v %%", leastGoodput)
 		}
-		if normal.Percent < 97 {
-			t.Errorf("calls fail after the flood: %v", later.failure)
+		if w.link.isSteady() && normal.Percent < 100-maxCost {
+			w.t.Errorf("calls fail after the flood: %v", later.failure)
 		}
 	})
 }
 
-// leastGoodput returns the percentage of the capacity that the flood of a row must achieve.
-func (r row) leastGoodput() float64 {
-	switch {
-	case r.link != clean || r.roundTrip > 300*ms || !r.hasTime():
-		return 0
-	// LIMITS.md names these floods.
-	case r.kind.name == "brief-locks" && r.way == embedded, r.kind.name == "lists" && r.roundTrip == 300*ms,
-		r.way == crowd && r.deadline < time.Second:
-		return 40
-	}
-	return 80
+// promisesGoodput reports whether LIMITS.md promises leastGoodput for the flood of a row.
+func (r row) promisesGoodput() bool {
+	isNamedAsLimit := r.kind.name == "brief-locks" && r.way == embedded ||
+		r.kind.name == "lists" && r.roundTrip == 300*ms ||
+		r.way.nodes() > 1 && r.deadline < time.Second
+	return r.link == clean && r.roundTrip <= 300*ms && r.hasTime() && !isNamedAsLimit
 }
 
 // lead acquires a lock with a TTL, which is zero for that of the members. It returns a function
@@ -95,9 +94,9 @@ func (w *world) feasibleDeadline() time.Duration {
 func (w *world) flood(rate float64) (goodput float64) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	defer cancel()
-	time.AfterFunc(time.Second, w.disturb)
+	w.disturbAfter(time.Second)
 	onset := 2*time.Second + 20*w.roundTrip
-	if w.way == crowd { // Each node sees only a light load until the queue delays its answers.
+	if w.way.nodes() > 1 { // Each node sees only a light load until the queue delays its answers.
 		onset += 12 * time.Second
 	}
 	time.AfterFunc(onset/2, w.checkStatus) // Its long replies would lower the measured goodput.

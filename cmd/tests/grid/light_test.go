@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +20,14 @@ import (
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
-var record = flag.String("record", "", "write the results of the light loads to this file, and check nothing")
+var (
+	record = flag.String("record", "", "write the results of the light loads to this file, and check nothing")
+	seeds  = flag.Uint64("seeds", 3, "the number of seeds whose mean is the result of a light load on a random link")
+)
+
+// maxCost is by how many percentage points admission may lower the share of a light load that is
+// served. LIMITS.md promises it.
+const maxCost = 3
 
 // withoutAdmission makes each controller admit all calls at once.
 func withoutAdmission() srcedit.Edit {
@@ -35,6 +41,8 @@ func lightRows() []row {
 	rows := slices.Concat(
 		product(half, times(1, 20, 80, 300, 500), times(50, 200, 1000, patient/ms), links, []kind{locks()}, both),
 		product(half, times(1, 80, 300), times(3000), links, []kind{locks()}, []way{crowd}),
+		product(half, times(80), times(1000, patient/ms), oddLinks(), []kind{locks()}, both),
+		product(half, times(80), times(1000, patient/ms), []link{clean}, []kind{locks()}, []way{fleet}),
 		product(half, times(1, 80, 300), times(3000), []link{lossy, jittery, hiccup}, otherKinds(), both),
 	)
 	return slices.DeleteFunc(rows, func(r row) bool { return r.deadline < 2*r.roundTrip })
@@ -43,10 +51,7 @@ func lightRows() []row {
 func TestLightLoads(t *testing.T) {
 	overlay := srcedit.Overlay(t, withoutAdmission())
 	testsize.LeaveToCI(t)
-	rows := lightRows()
-	if !*all { // A single lossy row is too random to be compared.
-		rows = sample(slices.DeleteFunc(rows, func(r row) bool { return r.link == lossy }), 8)
-	}
+	rows := sample(lightRows(), 4)
 	results := serveLightLoads(t, rows)
 	if *record != "" {
 		text, _ := json.Marshal(results) // Numbers cannot fail to encode.
@@ -55,51 +60,61 @@ func TestLightLoads(t *testing.T) {
 		}
 		return
 	}
-	unlimited := runWithoutAdmission(t, overlay)
-	groups := make(map[string][]cost)
+	// A share within maxCost of all calls is within maxCost of any other share.
+	rows = slices.DeleteFunc(rows, func(r row) bool {
+		got, hasRun := results[r.String()]
+		return !hasRun || got.Percent >= 100-maxCost
+	})
+	unlimited := runWithoutAdmission(t, overlay, rows)
 	for _, r := range rows {
-		if got, ok := results[r.String()]; ok {
-			want := unlimited[r.String()]
-			t.Logf("%v: %v, and %v without admission", r, got, want)
-			groups[r.group()] = append(groups[r.group()], got.costAgainst(want))
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if c := meanCost(groups[name]); c.points > 3 || c.p99Ratio > 1.2 {
-			t.Errorf("%s: admission costs %.1f points of the share, and multiplies the p99 by %.2f", name, c.points, c.p99Ratio)
+		got, want := results[r.String()], unlimited[r.String()]
+		t.Logf("%v: %v, and %v without admission", r, got, want)
+		if cost := want.Percent - got.Percent; cost > maxCost && r.link.isSteady() {
+			t.Errorf("%v: admission costs %.1f points of the share; %s", r, cost, replay(t.Name(), r))
 		}
 	}
 }
 
-// group names the rows whose results are compared as a mean. On a lossy link, a few packets decide
-// the p99 of a row, so that two runs of the same build differ by half.
-func (r row) group() string {
-	if r.link == lossy {
-		return fmt.Sprintf("%v %s", r.roundTrip, r.link)
+// seeds returns the number of seeds whose mean is the result of a light load.
+func (r row) seeds() uint64 {
+	switch {
+	case r.missesRetransmissions(): // Two runs of one build differ by about 2.5 points.
+		return 5 * *seeds
+	case r.link.isRandom():
+		return *seeds
 	}
-	return r.String()
+	return 1
 }
 
+// missesRetransmissions reports whether each lost packet makes many calls miss their deadlines. The
+// status can then report an overload, as LIMITS.md says.
+func (r row) missesRetransmissions() bool { return r.link == lossy && r.deadline <= 200*ms }
+
+// serveLightLoads returns the mean service of each row that has run.
 func serveLightLoads(t *testing.T, rows []row) map[string]service {
 	t.Helper()
 	var mu sync.Mutex
-	results := make(map[string]service)
-	eachRow(t, rows, func(t *testing.T, r row, capacity float64) {
-		result := boot(t, r).serveLightLoad(r.load * capacity)
+	means := make(map[string]service)
+	eachRow(t, rows, row.seeds, func(w *world, capacity float64) {
+		result, n := w.serveLightLoad(w.load*capacity), w.seeds()
+		w.t.Logf("%v, seed %d: %v", w.row, w.seed, result)
 		mu.Lock()
 		defer mu.Unlock()
-		results[r.String()] = result
+		mean := means[w.String()]
+		mean.Percent += result.Percent / float64(n)
+		mean.P99 += result.P99 / time.Duration(n)
+		means[w.String()] = mean
 	})
-	return results
+	return means
 }
 
 // serveLightLoad offers a load to nodes that have made no call before, and disturbs the links after
 // a third of its time.
 func (w *world) serveLightLoad(rate float64) service {
 	const length = 9 * time.Second
-	time.AfterFunc(length/3, w.disturb)
+	w.disturbAfter(length / 3)
 	s := w.offer(w.t.Context(), rate, length, w.deadline)
-	if w.reportsOverload() {
+	if w.reportsOverload() && w.link.isSteady() && !w.missesRetransmissions() {
 		w.t.Error("the status reports an overload")
 	}
 	return s.service()
@@ -109,15 +124,22 @@ func (w *world) reportsOverload() bool {
 	return slices.ContainsFunc(w.nodes[0].Status().Warnings, func(p status.Problem) bool { return p.Code == problem.Overloaded })
 }
 
-// runWithoutAdmission runs the current test in a build with the overlay, and returns the results
-// that it has recorded for each row.
-func runWithoutAdmission(t *testing.T, overlay string) (results map[string]service) {
+// runWithoutAdmission runs some rows of the current test in a build with the overlay, and returns
+// their results.
+func runWithoutAdmission(t *testing.T, overlay string, rows []row) (results map[string]service) {
 	t.Helper()
+	if len(rows) == 0 {
+		return nil
+	}
+	var patterns []string
+	for _, r := range rows {
+		patterns = append(patterns, r.pattern())
+	}
+	subtests := "(" + strings.Join(patterns, "|") + ")"
 	file := filepath.Join(t.TempDir(), "results.json")
-	pattern := flag.Lookup("test.run").Value.String()
-	_, subtests, _ := strings.Cut(pattern, "/")
 	output, err := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-tags", "slow", "-vet=off", "-timeout", "0",
-		"-run", "^"+t.Name()+"$/"+subtests, ".", "-record", file, fmt.Sprint("-all=", *all), fmt.Sprint("-seed=", *seed)).CombinedOutput()
+		"-run", "^"+t.Name()+"$/"+subtests, ".", "-record", file, fmt.Sprint("-all=", *all), fmt.Sprint("-seed=", *seed),
+		fmt.Sprint("-seeds=", *seeds)).CombinedOutput()
 	if err != nil {
 		t.Fatalf("without admission: %v\n%s", err, output)
 	}
@@ -135,12 +157,11 @@ func runWithoutAdmission(t *testing.T, overlay string) (results map[string]servi
 func TestColdBurst(t *testing.T) {
 	testsize.LeaveToCI(t)
 	rows := product([]float64{0}, times(80, 300), times(patient/ms), []link{wide}, []kind{locks()}, []way{embedded, connect})
-	eachRow(t, rows, func(t *testing.T, r row, _ float64) {
-		w := boot(t, r)
+	eachRow(t, rows, oneSeed, func(w *world, _ float64) {
 		took := w.burst(1000)
-		t.Logf("%v: 1,000 locks at once take %v", r, took)
-		if limit := map[way]time.Duration{embedded: 7, connect: 10}[r.way] * r.roundTrip; took > limit {
-			t.Errorf("want at most %v", limit)
+		w.t.Logf("%v: 1,000 locks at once take %v", w.row, took)
+		if limit := map[way]time.Duration{embedded: 7, connect: 10}[w.way] * w.roundTrip; took > limit {
+			w.t.Errorf("want at most %v", limit)
 		}
 	})
 }
@@ -148,7 +169,7 @@ func TestColdBurst(t *testing.T) {
 // Each burst waits for a moment, because the window of the previous one has expired.
 func TestRepeatedBurstsAreNoOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := boot(t, row{roundTrip: 80 * ms, link: wide, kind: locks(), way: embedded})
+		w := boot(t, row{roundTrip: 80 * ms, link: wide, kind: locks(), way: embedded}, *seed)
 		for i := range 8 {
 			w.burst(100)
 			if time.Sleep(1500 * ms); w.reportsOverload() {

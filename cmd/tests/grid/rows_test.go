@@ -4,6 +4,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,7 +15,7 @@ import (
 
 var (
 	all  = flag.Bool("all", false, "run the whole grid, and not only a sample of its rows")
-	seed = flag.Uint64("seed", 1, "the seed of the links and of the times of the calls")
+	seed = flag.Uint64("seed", 1, "the first seed of the links and of the times of the calls")
 )
 
 func TestMain(m *testing.M) {
@@ -40,22 +42,15 @@ func (r row) String() string {
 	return fmt.Sprintf("x%v %v %v %s %s %s", r.load, r.roundTrip, r.deadline, r.link, r.kind.name, r.way)
 }
 
+// pattern returns the value of -run that selects the subtest of the row.
+func (r row) pattern() string {
+	return "^" + regexp.QuoteMeta(strings.ReplaceAll(r.String(), " ", "_")) + "$"
+}
+
 // hasTime reports whether the deadline is at least twice the round trips of a call.
 func (r row) hasTime() bool {
 	return r.deadline >= 2*(time.Duration(r.kind.trips)*r.roundTrip+r.kind.transfer)
 }
-
-// link describes the links between all machines.
-type link string
-
-const (
-	clean   link = "clean"
-	lossy   link = "loss"   // 1 % of the packets are lost.
-	jittery link = "jitter" // Each direction takes up to 40 ms longer.
-	hiccup  link = "hiccup" // The round trip grows by 200 ms for 300 ms.
-	longer  link = "longer" // The round trip grows by 220 ms for good.
-	wide    link = "wide"   // The bandwidth has no limit.
-)
 
 // way is how the callers reach the members.
 type way string
@@ -64,14 +59,11 @@ const (
 	embedded way = "embedded"
 	connect  way = "Connect"
 	crowd    way = "many-nodes" // The calls are spread over embedded nodes behind one bottleneck.
+	fleet    way = "50-nodes"   // Like crowd, with more nodes.
 )
 
-func (w way) nodes() int {
-	if w == crowd {
-		return manyNodes
-	}
-	return 1
-}
+// nodes returns the number of client nodes that share the bottleneck.
+func (w way) nodes() int { return max(1, map[way]int{crowd: 20, fleet: 50}[w]) }
 
 // kind is one kind of call that makes the members work.
 type kind struct {

@@ -40,24 +40,6 @@ func (s service) String() string {
 	return fmt.Sprintf("%.1f %% served with a p99 of %v", s.Percent, s.P99.Round(ms))
 }
 
-// cost is how much worse one service is than another.
-type cost struct{ points, p99Ratio float64 }
-
-func (s service) costAgainst(other service) cost {
-	if other.P99 == 0 { // No call was served, or none has needed a message.
-		return cost{other.Percent - s.Percent, 1}
-	}
-	return cost{other.Percent - s.Percent, float64(s.P99) / float64(other.P99)}
-}
-
-func meanCost(costs []cost) (mean cost) {
-	for _, c := range costs {
-		mean.points += c.points / float64(len(costs))
-		mean.p99Ratio += c.p99Ratio / float64(len(costs))
-	}
-	return mean
-}
-
 // service waits for the calls, and returns their result.
 func (s *tally) service() service {
 	s.calls.Wait()

@@ -15,13 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 )
 
-const (
-	// bandwidth is the rate in bytes per second that LIMITS.md requires of a link.
-	bandwidth = 50_000
-	// manyNodes is the number of client nodes that share a bottleneck.
-	manyNodes = 20
-	apiToken  = "grid-7f3a9c1e5b8d2046a1c3e5f7092b4d6e"
-)
+const apiToken = "grid-7f3a9c1e5b8d2046a1c3e5f7092b4d6e"
 
 // world has three members, and a machine with the callers. The links between them are the
 // bottleneck.
@@ -33,15 +27,16 @@ type world struct {
 	cluster *lab.Cluster
 	nodes   []*dmutex.Node   // The client nodes on the machine of the callers.
 	lockers []*dmutex.Locker // The way to call each of these nodes.
+	seed    uint64
 	random  *rand.Rand
 	calls   sync.WaitGroup
 	serial  atomic.Int64
 }
 
 // boot starts a cluster with the default settings, and prepares it for the calls of a row.
-func boot(t *testing.T, r row) *world {
-	w := &world{row: r, t: t, random: rand.New(rand.NewPCG(*seed, 0))}
-	w.net = lab.NewTCPNetwork(*seed, "callers", "n01", "n02", "n03")
+func boot(t *testing.T, r row, seed uint64) *world {
+	w := &world{row: r, t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0))}
+	w.net = lab.NewTCPNetwork(seed, "callers", "n01", "n02", "n03")
 	w.net.SetAll(func(_, _ string) lab.Link { return lab.Link{Delay: r.roundTrip / 2} })
 	w.cluster = lab.NewStopped(t, lab.Options{Machines: w.net, Config: func(string) dmutex.Config {
 		return dmutex.Config{LeaseTTL: 15 * time.Second}
@@ -59,7 +54,7 @@ func boot(t *testing.T, r row) *world {
 		w.must(r.kind.prepare(t.Context(), w.cluster.Node("n01").Locker))
 	}
 	time.Sleep(5 * time.Second)
-	w.setLinks(0)
+	w.setLinks(nil)
 	t.Cleanup(w.calls.Wait)
 	return w
 }
@@ -102,32 +97,6 @@ func (w *world) connect(n *dmutex.Node) *dmutex.Locker {
 	locks := lab.Connect(client.New(client.Config{Addr: "http://" + machine.Addr(port), Token: apiToken, Host: "callers", Dial: caller.Dial, Clock: caller.Now}))
 	w.t.Cleanup(func() { _ = locks.Close(context.Background()) })
 	return locks
-}
-
-// setLinks applies the link of the row, with a round trip that is longer by extra.
-func (w *world) setLinks(extra time.Duration) {
-	link := lab.Link{Delay: (w.roundTrip + extra) / 2, BytesPerSecond: bandwidth}
-	switch w.link {
-	case lossy:
-		link.Loss = 0.01
-	case jittery:
-		link.Jitter = 40 * ms
-	case wide:
-		link.BytesPerSecond = 0
-	case clean, hiccup, longer:
-	}
-	w.net.SetAll(func(_, _ string) lab.Link { return link })
-}
-
-// disturb begins the hiccup or the longer route of the row, if it has one.
-func (w *world) disturb() {
-	if w.link == longer {
-		w.setLinks(220 * ms)
-	}
-	if w.link == hiccup {
-		w.setLinks(200 * ms)
-		time.AfterFunc(300*ms, func() { w.setLinks(0) })
-	}
 }
 
 // call makes one call of the row's kind. The nodes take turns.

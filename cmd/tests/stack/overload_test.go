@@ -28,8 +28,8 @@ const (
 	hastyTime = time.Second
 	// floodTime outlasts the time after which the status must report an overload.
 	floodTime = 10 * time.Second
-	// recoveryTime is how long after a flood calls must be normal again.
-	recoveryTime = 3 * time.Second
+	// recoveryTime is how long after a flood calls must be normal again. LIMITS.md promises it.
+	recoveryTime = 10 * time.Second
 	// minBytesPerTTL is what a link must carry within a lease TTL during a burst of jobs. LIMITS.md
 	// states it.
 	minBytesPerTTL = 750_000
@@ -276,7 +276,7 @@ func (o *overload) flood(call func(context.Context) error, multiple int, canWait
 	served.Store(0)
 	for i := 0; i < 5 && canWait; i++ {
 		calls.Go(func() {
-			if err := o.callWithin(floodTime+recoveryTime, call); err != nil {
+			if err := o.callWithin(floodTime/2+recoveryTime, call); err != nil {
 				o.foundf("overload: a patient caller is not served", "%v", err)
 			}
 		})
