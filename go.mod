@@ -10,6 +10,7 @@ require (
 	github.com/armon/go-metrics v0.4.1
 	github.com/clipperhouse/displaywidth v0.12.0
 	github.com/coreos/go-systemd/v22 v22.8.0
+	github.com/google/jsonschema-go v0.4.4
 	github.com/hashicorp/memberlist v0.5.1
 	github.com/miekg/dns v1.1.76
 	github.com/netresearch/go-cron v0.19.0

@@ -25,6 +25,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/dmutex/lab/openapi"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
@@ -64,6 +65,7 @@ type fault func(*call)
 type trial struct {
 	t       testing.TB
 	agents  *fleet.Fleet
+	api     *openapi.Description // Each response of the agent must be valid.
 	driver  *fleet.Process
 	input   io.Writer
 	answers chan string
@@ -80,7 +82,9 @@ type trial struct {
 // for an agent.
 func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *trial {
 	t.Helper()
-	r := &trial{t: t, agents: agents, answers: make(chan string, 1)}
+	api, err := openapi.Read(root + "/docs/reference/openapi.json")
+	r := &trial{t: t, agents: agents, api: api, answers: make(chan string, 1)}
+	r.must(err)
 	r.fault = r.pass
 	var addresses []string
 	for range proxies {
@@ -95,7 +99,6 @@ func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *
 	})
 	cmd.Env = append(cmd.Env, driverVariable+"=1", "DMUTEX_API="+strings.Join(addresses, ","),
 		"http_proxy=http://127.0.0.1:1", "NODE_USE_ENV_PROXY=1", "PYTHONPATH=dmutex/contrib/python/src", "PYTHONUTF8=1")
-	var err error
 	r.input, err = cmd.StdinPipe()
 	r.must(err)
 	output, err := cmd.StdoutPipe()
@@ -144,7 +147,10 @@ func (r *trial) forward(c *call) (code int, body []byte) {
 		return 0, nil
 	}
 	defer response.Body.Close()
-	body, _ = io.ReadAll(response.Body)
+	body, err = io.ReadAll(response.Body)
+	if invalid := r.api.Check(request, response.StatusCode, body); err == nil && invalid != nil {
+		r.t.Error(invalid)
+	}
 	return response.StatusCode, body
 }
 

@@ -27,7 +27,7 @@ type fakeNode struct {
 	lockErr  error // The result of Lock, if it is not a busy lock.
 
 	mu     sync.Mutex
-	shows  status.Cluster
+	locks  []status.Lock
 	looks  atomic.Int64 // calls of Inspect
 	slow   bool         // Inspect waits for the end of its context
 	forces []string     // what Force was given
@@ -52,7 +52,7 @@ func (n *fakeNode) Inspect(ctx context.Context, lock string) (status.Cluster, er
 		<-ctx.Done()
 	}
 	_, err := n.InspectLock(ctx, lock)
-	return n.shows, err
+	return status.Cluster{Node: n.Status(), Tree: []status.TreeMember{}, Locks: append([]status.Lock{}, n.locks...)}, err
 }
 
 func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]status.Holder) bool) ([]status.Holder, error) {
@@ -107,7 +107,9 @@ func (n *fakeNode) RequestStepDown(_ context.Context, _ string, r status.UnlockR
 
 func (n *fakeNode) Ready() error { return n.notReady }
 
-func (n *fakeNode) Status() status.Node { return status.Node{Name: "a"} }
+func (n *fakeNode) Status() status.Node {
+	return status.Node{Name: "a", Peers: map[string]string{}, Members: []status.Member{}, Membership: status.Membership{Voters: []string{}}}
+}
 
 // stubbedServer is a server with a fake node, and a client, in virtual time. No cluster runs.
 type stubbedServer struct {

@@ -64,8 +64,10 @@ type testAgent struct {
 	served   chan error // The result of Serve.
 }
 
+// serveAgent starts a server, whose responses must all be valid according to openapi.json.
 func serveAgent(listener *testListener, cfg Config) *testAgent {
 	a := &testAgent{Server: New(cfg), listener: listener, served: make(chan error, 1)}
+	a.http.server.Handler = checked(listener.t, a.http.server.Handler)
 	go func() { a.served <- a.Serve(listener) }()
 	return a
 }

@@ -35,7 +35,7 @@ func (c *cluster) hold(node, name string, opts ...dmutex.Option) *dmutex.Lease {
 // get makes a GET request without a connection, and returns the status and the body.
 func (c *cluster) get(target string) (int, string) {
 	w := httptest.NewRecorder()
-	c.server.Handler().ServeHTTP(w, httptest.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://localhost"+target, nil))
+	checked(c.t, c.server.Handler()).ServeHTTP(w, httptest.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://localhost"+target, nil))
 	return w.Code, w.Body.String()
 }
 

@@ -3,17 +3,23 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/dmutex/lab/openapi"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -35,6 +41,20 @@ func readSpec(t *testing.T) (spec specPart) {
 		t.Fatal(err)
 	}
 	return spec
+}
+
+var description = sync.OnceValues(func() (*openapi.Description, error) {
+	return openapi.Read("../../../../docs/reference/openapi.json")
+})
+
+// checked returns a handler that fails the test if a response of next violates openapi.json.
+func checked(t *testing.T, next http.Handler) http.Handler {
+	t.Helper()
+	d, err := description()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d.Checked(next, t.Error)
 }
 
 // at follows keys and references. It returns nil if there is no such part.
@@ -59,12 +79,28 @@ func (s specPart) lists(target string, status int, code status.Code) bool {
 	return strings.Contains(fmt.Sprint(said), "- `"+string(code)+"`: ")
 }
 
-func checkSchema(t *testing.T, schema specPart, value any) {
-	t.Helper()
-	types := map[reflect.Kind]string{
+// schemaType returns the type that a field has in JSON.
+func schemaType(field reflect.StructField) string {
+	goType := field.Type
+	if goType.Kind() == reflect.Pointer {
+		goType = goType.Elem()
+	}
+	_, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+	switch {
+	case strings.Contains(options, "string"), goType.AssignableTo(reflect.TypeFor[[]byte]()), goType == reflect.TypeFor[time.Time]():
+		return "string"
+	case goType == reflect.TypeFor[status.Duration](): // Virtual time seldom gives it a fraction.
+		return "number"
+	}
+	return map[reflect.Kind]string{
 		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array", reflect.Struct: "object",
 		reflect.Int: "integer", reflect.Int64: "integer", reflect.Uint64: "integer",
-	}
+		reflect.Float64: "number", reflect.Map: "object",
+	}[goType.Kind()]
+}
+
+func checkSchema(t *testing.T, schema specPart, value any) {
+	t.Helper()
 	required, _ := schema["required"].([]any)
 	var names []string
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(value).Elem()) {
@@ -73,13 +109,7 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 			continue
 		}
 		names = append(names, name)
-		want := types[field.Type.Kind()]
-		if field.Type.Kind() == reflect.Pointer {
-			want = types[field.Type.Elem().Kind()]
-		}
-		if strings.Contains(options, "string") || field.Type.AssignableTo(reflect.TypeFor[[]byte]()) || field.Type == reflect.TypeFor[time.Time]() {
-			want = "string"
-		}
+		want := schemaType(field)
 		property := schema.at("properties")[name]
 		if described, _ := property.(map[string]any); described["allOf"] != nil { // A reference with a description.
 			target := described["allOf"].([]any)[0].(map[string]any)["$ref"].(string)
@@ -122,6 +152,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"JobRequest": &wire.JobRequest{}, "RenewAllRequest": &wire.RenewAllRequest{}, "LeaseKey": &wire.LeaseKey{},
 		"Renewals": &wire.RenewAllResponse{}, "Renewal": &wire.Renewal{},
 		"ValueList": &wire.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
+		"StepDown": &wire.StepDown{},
 	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
@@ -136,17 +167,45 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 // The schemas of the status list only the most useful fields.
 func TestOpenAPIHasOnlyRealFieldsOfTheStatus(t *testing.T) {
 	spec := readSpec(t)
-	for _, value := range []any{status.Cluster{}, status.Node{}, status.Membership{}, status.Member{}, status.Problem{}, wire.Forced{}} {
+	for schema, value := range map[string]any{
+		"Cluster": status.Cluster{}, "Node": status.Node{}, "Membership": status.Membership{}, "Member": status.Member{},
+		"Problem": status.Problem{}, "Holder": status.Holder{}, "Losing": status.Waiting{}, "Forced": wire.Forced{},
+	} {
 		goType := reflect.TypeOf(value)
-		properties := spec.at("components", "schemas", goType.Name(), "properties")
+		properties := spec.at("components", "schemas", schema, "properties")
 		if len(properties) == 0 {
-			t.Errorf("openapi.json lacks the schema %s", goType.Name())
+			t.Errorf("openapi.json lacks the schema %s", schema)
 		}
 		for name := range properties {
-			hasName := func(field reflect.StructField) bool { return strings.HasPrefix(field.Tag.Get("json")+",", name+",") }
-			if !slices.ContainsFunc(reflect.VisibleFields(goType), hasName) {
-				t.Errorf("openapi.json has the field %s, but %T does not", name, value)
+			said := properties.at(name)["type"] // It is nil for a reference.
+			matches := func(field reflect.StructField) bool {
+				return strings.HasPrefix(field.Tag.Get("json")+",", name+",") && (said == nil || said == schemaType(field))
+			}
+			if !slices.ContainsFunc(reflect.VisibleFields(goType), matches) {
+				t.Errorf("openapi.json has the field %s of the type %v, but %T does not", name, said, value)
 			}
 		}
 	}
+}
+
+// A node that knows no cluster has empty lists, which must not become null.
+func TestResponsesAreValidBeforeTheFounding(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		nodes := lab.NewStopped(t, lab.Options{Nodes: 3, Clients: 1})
+		for _, name := range []string{nodes.Members()[0], nodes.Names()[3]} {
+			node, err := nodes.StartNode(name, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			server := New(Config{Node: proxy.Of(node), Clock: newClock(), Log: quietLog()})
+			for _, path := range []string{"/v1/status", "/v1/cluster", "/v1/locks/x", "/v1/jobs", "/v1/values"} {
+				response := httptest.NewRecorder()
+				checked(t, server.Handler()).ServeHTTP(response, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
+				if response.Code != http.StatusOK && response.Code != http.StatusServiceUnavailable {
+					t.Errorf("%s at %s: got %d %s", path, name, response.Code, response.Body)
+				}
+			}
+			_ = server.Shutdown(t.Context(), keepNode)
+		}
+	})
 }

@@ -64,7 +64,7 @@ func TestEventsReportHowManyWereOmitted(t *testing.T) {
 
 func TestClusterIsFilteredAndLimited(t *testing.T) {
 	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
-		s.node.shows.Locks = []status.Lock{{Name: "dns/a"}, {Name: "dns/b"}, {Name: "job/a"}}
+		s.node.locks = []status.Lock{{Name: "dns/a"}, {Name: "dns/b"}, {Name: "job/a"}}
 		for query, want := range map[string]string{
 			"":                    "dns/a dns/b job/a +0",
 			"limit=1":             "dns/a +2",
