@@ -35,7 +35,24 @@ type faultCase struct {
 }
 
 var cases = []faultCase{
-	{1, "a late response", 1, lateResponse},
+	{1, "a late grant", 1, func(r *trial) {
+		r.inject("", r.late(150*time.Millisecond), hang)
+		r.send("lock 0")
+		if got := r.answer(); got == "ok" {
+			r.expectLossAtDeadline()
+		} else if len(r.seen("renew")) == 0 { // Rule 2 lets a client renew each grant before the work.
+			stall.Timing(r.t).Errorf("the client answers %q, want ok", got)
+		}
+	}},
+	{1, "a late renewal", 1, func(r *trial) {
+		r.expect("lock 0", "ok")
+		r.renewLate()
+	}},
+	{1, "a late renewal before the work", 1, func(r *trial) {
+		r.inject("", r.late(600*time.Millisecond), r.late(600*time.Millisecond), hang)
+		r.expect("lock 0", "ok")
+		r.expectLossAtDeadline()
+	}},
 	{2, "a grant that arrives after its end", 1, staleGrant},
 	{3, "long work", 1, func(r *trial) {
 		r.expect("lock 0", "ok")
@@ -101,6 +118,10 @@ var cases = []faultCase{
 	{7, "a job that waits", 1, waitingJob},
 	{8, "the members' TTL, and a shorter one", 1, ownTTL},
 	{8, "one call for several leases", 1, sharedRenewal},
+	{8, "a late renewal of several leases", 1, func(r *trial) {
+		r.holdSeveral()
+		r.renewLate()
+	}},
 	{8, "a request to step down and a paused caller", 1, func(r *trial) { notifiedOfStepDown(r, pauseBriefly) }},
 	{8, "a request to step down and a busy caller", 1, func(r *trial) { notifiedOfStepDown(r, keepBusy) }},
 	{9, "one renewal of several leases hangs", 1, func(r *trial) {
@@ -172,14 +193,27 @@ var cases = []faultCase{
 	{12, "an agent without a quorum", 2, func(r *trial) { failover(r, r.reply(202, noQuorum)) }},
 }
 
-// lateResponse delays the last response, so a deadline that counts from its arrival is too late.
-func lateResponse(r *trial) {
-	r.expect("lock 0", "ok")
-	r.inject("renew", func(c *call) {
+// late returns a fault that delays a response. A deadline that counts from its arrival is too late.
+func (r *trial) late(delay time.Duration) fault {
+	return func(c *call) {
 		code, body := r.forward(c)
-		time.Sleep(600 * time.Millisecond)
+		time.Sleep(delay)
 		r.respond(c, code, body)
+	}
+}
+
+// renewLate delays the last response that the lease gets.
+func (r *trial) renewLate() {
+	answered := make(chan struct{})
+	r.inject("renew", func(c *call) {
+		defer close(answered)
+		r.late(600 * time.Millisecond)(c)
 	}, hang)
+	<-answered
+	r.expectLossAtDeadline()
+}
+
+func (r *trial) expectLossAtDeadline() {
 	r.awaitDeadline()
 	r.expect("check", "lost")
 }
