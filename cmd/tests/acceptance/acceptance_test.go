@@ -48,7 +48,7 @@ var (
 	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
 	older      = flag.String("older", "", "the program that TestHTTPRate and TestCommandSpeed compare with")
-	from       = flag.String("from", "d2f0de7144f5cd3593427c2f256f4bc5f22f55e6", "the commit of the release at which TestUpgrade begins")
+	from       = flag.String("from", "00205182c5465d6ca067af6eb682457373d128cd", "the commit of the release at which TestUpgrade begins")
 	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
 	powerCuts  = flag.Int("power-cuts", 10, "how often TestPowerCuts cuts the power of each file system")
 	storeNames = flag.Int64("names", 250_000, "how many names TestStoreNeverFillsForGood stores and deletes")

@@ -55,8 +55,8 @@ start_callers() {
 	call "$1-job" "$2" dmutex lock "$1-job" --once ever -- "${work[@]}"
 	call "$1-leader" "$2" dmutex lock "$1-leader" --stop-signal TERM --health-cmd true -- "${work[@]}"
 	for lock in job leader; do within says "$1-$lock" on "$2" cat started; done
-	# The job of a new caller cannot begin after the rollback. This one skips the job if its run was recorded.
-	call "$1-retry" h3 /run/release/dmutex lock "$1-job" --once ever -- false
+	# This caller skips the job if its run was recorded.
+	call "$1-retry" h3 dmutex lock "$1-job" --once ever -- false
 	call "$1-standby" h3 dmutex lock "$1-leader" -- "${work[@]}"
 }
 
@@ -121,7 +121,7 @@ echo '== the rollback'
 roll /run/release/dmutex
 expect_undisturbed
 use_release rolled-back
-says 'roll the callers back first' as_user h1 sh -c '! /run/current lock late --once daily -- true'
+says ran as_user h1 /run/current lock late --once daily -- echo ran
 is saved on h3 dmutex value upgraded
 
 echo '== all callers finish'
