@@ -19,6 +19,7 @@ func wrappers() map[string]string {
 	const acceptance = "-C cmd/tests/acceptance -tags acceptance"
 	return map[string]string{
 		"gotest":         "-tags slow",
+		"grid":           "-tags slow ./cmd/tests/grid",
 		"$(RACE)":        "-tags full",
 		"acceptance":     acceptance,
 		"drives":         acceptance,

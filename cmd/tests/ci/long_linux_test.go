@@ -1,6 +1,7 @@
 package ci
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,30 +24,57 @@ const fakeSteps = `steps() {
 fails() { echo '--- FAIL: TestD'; false; true; }
 `
 
-// runLong runs .ci/long with fakeSteps, and returns its output on one line and its exit status.
-func runLong(t *testing.T, args ...string) (output string, status int) {
+// checkout is a directory with copies of scripts from .ci.
+type checkout struct {
+	t   *testing.T
+	dir string
+}
+
+// newCheckout copies the scripts, and replaces the steps of .ci/long.
+func newCheckout(t *testing.T, steps string, programs ...string) checkout {
 	t.Helper()
-	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip("this test needs bash")
+	for _, program := range append(programs, "bash") {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("this test needs %s", program)
+		}
 	}
-	steps := regexp.MustCompile(`(?ms)^steps\(\) \{.*?^}\n`)
+	c := checkout{t, t.TempDir()}
+	function := regexp.MustCompile(`(?ms)^steps\(\) \{.*?^}\n`)
 	script := read(t, root+"/.ci/long")
-	if !steps.MatchString(script) {
+	if !function.MatchString(script) {
 		t.Fatal(".ci/long has no function steps")
 	}
-	dir := t.TempDir()
-	path := filepath.Join(dir, "long")
-	if err := os.WriteFile(path, []byte(steps.ReplaceAllLiteralString(script, fakeSteps)), 0o600); err != nil {
-		t.Fatal(err)
+	c.write(".ci/long", function.ReplaceAllLiteralString(script, steps))
+	for _, name := range []string{".ci/record.sh", ".ci/vuln"} {
+		c.write(name, read(t, root+"/"+name))
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", append([]string{path}, args...)...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "TEST_SEED=42")
-	text, _ := cmd.CombinedOutput() // The caller checks the status.
-	return strings.Join(strings.Fields(string(text)), " "), cmd.ProcessState.ExitCode()
+	return c
+}
+
+func (c checkout) write(name, text string) {
+	c.t.Helper()
+	path := filepath.Join(c.dir, name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o700)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// expect runs a line of bash. Its output, joined to one line, must match want.
+func (c checkout) expect(line, want string, wantStatus int) {
+	c.t.Helper()
+	cmd := exec.CommandContext(c.t.Context(), "bash", "-fc", line)
+	cmd.Dir = c.dir
+	cmd.Env = append(os.Environ(), "TMPDIR="+c.t.TempDir(), "TEST_SEED=42")
+	text, _ := cmd.CombinedOutput() // The status is checked below.
+	output, status := strings.Join(strings.Fields(string(text)), " "), cmd.ProcessState.ExitCode()
+	if status != wantStatus || !regexp.MustCompile(want).MatchString(output) {
+		c.t.Errorf("%s exited with %d and printed\n%s\nwant %d and\n%s", line, status, output, wantStatus, want)
+	}
 }
 
 func TestLongReportsEachStep(t *testing.T) {
 	stall.CatchIgnored()
+	c := newCheckout(t, fakeSteps)
 	for _, tt := range []struct {
 		args   string
 		want   string
@@ -63,9 +91,53 @@ func TestLongReportsEachStep(t *testing.T) {
 		{"gate gone", `no step or tier is named gone`, 64},
 		{"", `name a tier or a step`, 64},
 	} {
-		output, status := runLong(t, strings.Fields(tt.args)...)
-		if status != tt.status || !regexp.MustCompile(tt.want).MatchString(output) {
-			t.Errorf(".ci/long %s exited with %d and printed\n%s\nwant %d and\n%s", tt.args, status, output, tt.status, tt.want)
-		}
+		c.expect(".ci/long "+tt.args, tt.want, tt.status)
+	}
+}
+
+// recordedSteps depend on files that git ignores. The step slow reads documents, and sim does not.
+const recordedSteps = `steps() {
+	step gate slow '' true
+	step gate sim '' test ! -e ignored/fails
+	step gate soak '' soak
+	step manual edits '' touch added.go
+}
+soak() { [ ! -e ignored/dies ] || kill -KILL $$; }
+`
+
+func TestLongKeepsVerdicts(t *testing.T) {
+	c := newCheckout(t, recordedSteps, "git")
+	c.write(".gitignore", "/ignored\n")
+	c.write("ignored/dies", "")
+	c.write("docs/a.md", "text\n")
+	const commit = "git add -A ':!gate.txt' && git -c user.name=a -c user.email=a@example.com commit -qm a"
+	const gate, list = ".ci/long --record gate.txt gate", ".ci/long --record gate.txt --list gate"
+	const nothingRuns = `logs in \S+ the verdicts`
+	c.expect(gate, `needs a git checkout`, 64)
+	c.expect("git init -q && "+commit, `^$`, 0)
+	for _, step := range []struct {
+		line, want string
+		status     int
+	}{
+		{list, `^missing slow missing sim missing soak$`, 1},
+		{gate + "; cat gate.txt", `PASS slow \w+ 42 20\S+Z \d+s - \w{16} PASS sim \w+ 42 \S+ \S+ - \w{16}$`, 0},
+		{"rm ignored/dies; " + gate, `logs in \S+ PASS soak \d+ s the verdicts .* passed slow PASS at \w+, seed 42, .* passed soak`, 0},
+		{"cd docs; ../.ci/long --record ../gate.txt gate", nothingRuns, 0},
+		{"echo more >docs/a.md; " + list, `^stale slow .* passed sim .* passed soak`, 1},
+		{gate, `logs in \S+ PASS slow \d+ s the verdicts`, 0},
+		{commit + " && " + gate, nothingRuns, 0},
+		{list + " --for 1m", `^stale slow .* stale sim`, 1},
+		{"touch a.go ignored/fails; " + gate, `PASS slow .* FAIL sim .* PASS soak .* passed slow .* failed sim FAIL at`, 1},
+		{"rm ignored/fails; touch docs/b.md; " + gate, `logs in \S+ PASS slow \d+ s the verdicts .* failed sim`, 1},
+		{".ci/long --record gate.txt sim --for 1m", nothingRuns, 1},
+		{"echo fixed >a.go; " + gate, `PASS sim .* passed sim`, 0},
+		{`sed -i 's/$/\r/' gate.txt; truncate -s -2 gate.txt; ` + gate, nothingRuns, 0},
+		{".ci/long --record gate.txt edits; rm added.go; .ci/long --record gate.txt --list edits", `stale edits PASS at \S+ seed 42, \S+$`, 1},
+		{list, `^passed slow`, 0},
+		{".ci/long --record docs/a.md gate", `line 1 of \S+ is no verdict .* name a new file`, 64},
+		{".ci/long --record gone/gate.txt gate", `cannot use`, 64},
+		{".ci/long gate --record", `takes the name of a file`, 64},
+	} {
+		c.expect(step.line, step.want, step.status)
 	}
 }

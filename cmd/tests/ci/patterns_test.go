@@ -89,6 +89,9 @@ func TestStepsAreReachable(t *testing.T) {
 	for _, match := range regexp.MustCompile(`(?m)^(\w+)\(\)`).FindAllStringSubmatch(script, -1) {
 		unused[match[1]] = true
 	}
+	for _, substituted := range regexp.MustCompile(`\$\((\w+)`).FindAllStringSubmatch(script, -1) {
+		delete(unused, substituted[1])
+	}
 	names := make(map[string]bool)
 	for _, c := range commands(script) {
 		c.directories(t) // This fails if a package is missing.
@@ -102,6 +105,11 @@ func TestStepsAreReachable(t *testing.T) {
 		}
 		for _, word := range c {
 			delete(unused, word)
+		}
+	}
+	for name := range strings.FieldsSeq(regexp.MustCompile(`document_steps='([^']*)'`).FindStringSubmatch(script)[1]) {
+		if !names[name] {
+			t.Errorf("document_steps names %s, which is no step", name)
 		}
 	}
 	if len(unused) > 0 {
