@@ -96,6 +96,30 @@ func TestR16_StoryQueuedMessageIsNotRepeated(t *testing.T) {
 	}
 }
 
+// A quorum has served the lease by the time that a slower member grants it.
+func TestR8_StoryQueuedReleaseIsNotRepeated(t *testing.T) {
+	wantStory(t, 3, "0 copies, and 1 after a loss", func(c *cluster) string {
+		var copies []any
+		for _, release := range []verdict{pass, drop} {
+			c.reset()
+			c.filter = func(m *Message) verdict {
+				if m.To == "c" && m.Type == MsgRelease {
+					return release
+				}
+				return map[bool]verdict{true: hold}[m.From == "c" && m.Type == MsgGrant]
+			}
+			h := c.awaitLease("a", c.lockWith("a", lockL, CallOptions{LongHold: true}))
+			c.run(Millisecond)
+			c.unlock("a", h.call)
+			c.filter = nil
+			c.free(func(*Message) bool { return true })
+			c.run(oneT)
+			copies = append(copies, c.copiesOf(MsgRelease))
+		}
+		return fmt.Sprintf("%d copies, and %d after a loss", copies...)
+	}, "CrossedReleaseRepeated")
+}
+
 // The answers to later messages must not postpone the repetition of a lost one.
 func TestR16_StoryLostMessageIsRepeatedBesideAnswers(t *testing.T) {
 	for name, kind := range callKinds() {

@@ -212,6 +212,7 @@ func TestEveryMutantIsListed(t *testing.T) {
 	listed["ReclaimedUnderAnyVersion"], listed["ReclaimsOutlastVersion"] = true, true
 	listed["ReclaimedBesideOmittedGrants"], listed["OtherListIgnored"] = true, true
 	listed["QueuedIsLost"], listed["AnswersHideLoss"], listed["PunctualAnswersPostpone"] = true, true, true
+	listed["CrossedReleaseRepeated"] = true
 	for _, f := range mutant.Names() {
 		if !listed[f] {
 			t.Errorf("%v: want it in findings or in scenarios", f)
