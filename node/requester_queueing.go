@@ -2,32 +2,39 @@ package node
 
 import "slices"
 
-// A member answers the messages of a node in order. While it is still answering earlier messages, a
+// A member reads the messages of a node in order. While it is still answering earlier messages, a
 // later one is therefore queued and not lost, and a copy would only lengthen the queue (R16).
 
-// latestAnswer records how far a member has come in answering this node's messages.
-type latestAnswer struct {
+// answerProgress records how far a member has come in answering this node's messages.
+type answerProgress struct {
 	arrived Instant // When the latest answer arrived, or zero.
-	sent    Instant // The latest answered message was sent at or after this time.
+	sent    Instant // The member has answered a message that was sent at or after this time.
 }
 
-// noteAnswer records an answer to a message that was sent at the given time. That time is zero if it
-// is unknown, as it is for a repeated message whose reply has no echo.
+// noteAnswer records an answer to a message that was sent at or after the given time.
 func (env *environment) noteAnswer(p *peer, sent Instant) {
 	p.answer.arrived = env.now
-	if 0 < sent && sent <= env.now {
-		p.answer.sent = sent
+	if sent <= env.now {
+		p.answer.sent = max(p.answer.sent, sent)
 	}
 }
 
-// noteEcho records a reply of the lock protocol. A member sends Validate and Inquire on its own
-// initiative, so they show progress only by a later echo.
-func (env *environment) noteEcho(p *peer, m *Message) {
+// noteEcho records a reply of the lock protocol. An unsolicited one shows progress only by a later
+// echo, because a member that receives nothing may still send it.
+func (rq *requester) noteEcho(p *peer, m *Message) {
 	p.forgetReleases(m.Echo)
-	isUnsolicited := m.Type == MsgValidate || m.Type == MsgInquire
-	if !isUnsolicited || m.Echo > p.answer.sent {
-		env.noteAnswer(p, m.Echo)
+	if m.Echo > p.answer.sent || !rq.isUnsolicited(p, m) {
+		rq.env.noteAnswer(p, m.Echo)
 	}
+}
+
+// isUnsolicited reports whether the member may have sent a reply on its own initiative.
+func (rq *requester) isUnsolicited(p *peer, m *Message) bool {
+	if m.Type == MsgGrant || m.Type == MsgQueued {
+		r := rq.table.current(m)
+		return r != nil && r.progress[p.id].queued
+	}
+	return m.Type == MsgValidate || m.Type == MsgInquire
 }
 
 // retryFrom returns the time from which the timers of an unanswered message count. An answer to a

@@ -163,18 +163,39 @@ func TestR21_StoryPunctualAnswersDoNotDelayASubstitution(t *testing.T) {
 	}, "PunctualAnswersPostpone")
 }
 
-// A member that no longer receives anything may still send Validates.
+// A member that no longer receives anything may still send messages about a queued request.
 func TestR21_UnsolicitedMessagesDoNotDelayASubstitution(t *testing.T) {
-	s := newSolo(t, "client", 3, nil)
-	s.ack("a", "b", "c")
-	echo := s.now
-	s.wait(Millisecond)
-	s.lock(1, CallOptions{LongHold: true})
-	for range 5 {
-		s.wait(s.n.env.timing.replyTimeout / 4)
-		s.answer("a", Message{Type: MsgValidate, Lock: lockL, ID: s.id(), Echo: echo})
+	for _, unsolicited := range []MessageType{MsgValidate, MsgInquire, MsgQueued} {
+		s := newSolo(t, "client", 3, nil)
+		s.ack("a", "b", "c")
+		s.lock(1, CallOptions{LongHold: true})
+		reply := Message{Type: MsgQueued, Lock: lockL, ID: s.id(), Echo: s.now}
+		s.answer("a", reply)
+		s.wait(Millisecond)
+		s.n.Lock(s.now, 2, "other", CallOptions{LongHold: true})
+		reply.Type = unsolicited
+		for range 5 {
+			s.wait(s.n.env.timing.replyTimeout / 4)
+			s.answer("a", reply)
+		}
+		if !s.n.env.peer("a").failed {
+			t.Errorf("%v: the member has not missed its reply deadline", unsolicited)
+		}
 	}
-	if !s.n.env.peer("a").failed {
+}
+
+// A member outside the fastest majority answers only rounds that have ended.
+func TestR21_RepliesToLaterRoundsDoNotDelayASubstitution(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.events["a"] = nil
+	c.filter = func(m *Message) verdict { return map[bool]verdict{true: drop}[m.To == "c" && m.Type != MsgValue] }
+	c.lockWith("a", lockL, CallOptions{LongHold: true})
+	for range 5 {
+		c.run(c.nodes["a"].env.timing.replyTimeout / 4)
+		c.nodes["a"].Values().Scan(c.clock("a"), value.Query{Lock: lockL})
+		c.collect("a")
+	}
+	if !c.nodes["a"].env.peer("c").failed {
 		t.Error("the member has not missed its reply deadline")
 	}
 }
