@@ -10,12 +10,12 @@ require (
 	github.com/armon/go-metrics v0.4.1
 	github.com/clipperhouse/displaywidth v0.12.0
 	github.com/coreos/go-systemd/v22 v22.8.0
-	github.com/google/jsonschema-go v0.4.4
 	github.com/hashicorp/memberlist v0.5.1
 	github.com/miekg/dns v1.1.76
 	github.com/netresearch/go-cron v0.19.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/robfig/cron/v3 v3.0.1
+	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3
 	github.com/sirupsen/logrus v1.10.3
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
@@ -64,5 +64,6 @@ require (
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

@@ -37,7 +37,7 @@ func TestGoModNamesNoNewModule(t *testing.T) {
 		github.com/hashicorp/memberlist github.com/miekg/dns github.com/netresearch/go-cron
 		github.com/prometheus/client_golang github.com/robfig/cron/v3 github.com/sirupsen/logrus
 		github.com/spf13/cobra github.com/spf13/pflag github.com/vmihailenco/msgpack/v5 go.uber.org/goleak
-		golang.org/x/sys pgregory.net/rapid`)
+		golang.org/x/sys pgregory.net/rapid github.com/santhosh-tekuri/jsonschema/v6`)
 	if name := regexp.MustCompile(`chromedp|libdns|go-fuse`).FindString(read(t, "go.mod")); name != "" {
 		t.Errorf("go.mod names %s, if only indirectly: use it only in a nested module", name)
 	}

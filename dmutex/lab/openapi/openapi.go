@@ -1,40 +1,32 @@
 // Package openapi checks the responses of the HTTP API against docs/reference/openapi.json, from
-// which users generate their clients.
+// which users generate their clients. It is not covered by the compatibility promise.
 package openapi
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 
-	"github.com/google/jsonschema-go/jsonschema"
+	"github.com/santhosh-tekuri/jsonschema/v6"
 )
+
+const documentURL = "urn:openapi"
 
 // lockName matches the part of a path that the description calls /v1/locks/{name}.
 var lockName = regexp.MustCompile(`^/v1/locks/[^/]+`)
 
 // Description is a parsed openapi.json. It is safe for concurrent use.
 type Description struct {
-	Paths      map[string]map[string]operation
-	Components struct {
-		Responses map[string]response
-		Schemas   map[string]*jsonschema.Schema
-	}
+	document any
 
-	resolved sync.Map // The *jsonschema.Resolved of each *jsonschema.Schema that has been used.
-}
-
-type operation struct{ Responses map[string]response }
-
-type response struct {
-	Ref     string `json:"$ref"`
-	Content map[string]struct{ Schema *jsonschema.Schema }
+	mu       sync.Mutex
+	compiler *jsonschema.Compiler // It keeps the schemas that it has compiled.
 }
 
 // Read reads a description from a file.
@@ -43,53 +35,66 @@ func Read(path string) (*Description, error) {
 	if err != nil {
 		return nil, err
 	}
-	// JSON Schema has another place for named schemas than OpenAPI.
-	text = bytes.ReplaceAll(text, []byte("#/components/schemas/"), []byte("#/$defs/"))
-	d := new(Description)
-	return d, json.Unmarshal(text, d)
+	document, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
+	if err != nil {
+		return nil, err
+	}
+	compiler := jsonschema.NewCompiler()
+	compiler.DefaultDraft(jsonschema.Draft4) // The schemas of OpenAPI 3.0 extend this draft.
+	return &Description{document: document, compiler: compiler}, compiler.AddResource(documentURL, document)
+}
+
+// at returns the object to which the keys lead, or nil.
+func (d *Description) at(keys ...string) map[string]any {
+	object, _ := d.document.(map[string]any)
+	for _, key := range keys {
+		object, _ = object[key].(map[string]any)
+	}
+	return object
 }
 
 // Check returns an error unless the description permits a response to a request. A request that it
 // does not describe may only fail, unless its path is outside the API.
 func (d *Description) Check(r *http.Request, status int, body []byte) error {
 	path := lockName.ReplaceAllString(r.URL.EscapedPath(), "/v1/locks/{name}")
-	op, isDescribed := d.Paths[path][strings.ToLower(r.Method)]
+	operation := []string{"paths", path, strings.ToLower(r.Method)}
 	mayBeUnknown := status >= http.StatusBadRequest || !strings.HasPrefix(path, "/v1/") || r.Method == http.MethodHead
-	if !isDescribed && mayBeUnknown {
+	if d.at(operation...) == nil && mayBeUnknown {
 		return nil
 	}
-	want, isListed := op.Responses[strconv.Itoa(status)]
-	if !isListed {
+	response := append(operation, "responses", strconv.Itoa(status))
+	if d.at(response...) == nil {
 		return fmt.Errorf("openapi.json lacks the status %d of %s %s: %.200s", status, r.Method, path, body)
 	}
-	if name, ok := strings.CutPrefix(want.Ref, "#/components/responses/"); ok {
-		want = d.Components.Responses[name]
+	if ref, ok := d.at(response...)["$ref"].(string); ok {
+		response = strings.Split(ref, "/")[1:]
 	}
-	if err := d.validate(want.Content["application/json"].Schema, body); err != nil {
+	if err := d.validate(append(response, "content", "application/json", "schema"), body); err != nil {
 		return fmt.Errorf("the status %d of %s %s violates openapi.json: %w: %.400s", status, r.Method, path, err, body)
 	}
 	return nil
 }
 
-// validate checks a body against a schema. A nil schema permits any body.
-func (d *Description) validate(schema *jsonschema.Schema, body []byte) error {
-	if schema == nil {
+// validate checks a body against the schema to which the keys lead. Without a schema, any body is valid.
+func (d *Description) validate(keys []string, body []byte) error {
+	if d.at(keys...) == nil {
 		return nil
 	}
-	resolved, ok := d.resolved.Load(schema)
-	if !ok {
-		root := &jsonschema.Schema{AllOf: []*jsonschema.Schema{schema}, Defs: d.Components.Schemas}
-		compiled, err := root.CloneSchemas().Resolve(nil)
-		if err != nil {
-			return err
-		}
-		resolved, _ = d.resolved.LoadOrStore(schema, compiled)
+	location := documentURL + "#"
+	for _, key := range keys {
+		location += "/" + url.PathEscape(strings.ReplaceAll(key, "/", "~1"))
 	}
-	var value any
-	if err := json.Unmarshal(body, &value); err != nil {
+	d.mu.Lock()
+	schema, err := d.compiler.Compile(location)
+	d.mu.Unlock()
+	if err != nil {
 		return err
 	}
-	return resolved.(*jsonschema.Resolved).Validate(value)
+	value, err := jsonschema.UnmarshalJSON(bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	return schema.Validate(value)
 }
 
 // Checked returns a handler that passes each response of next to [Description.Check], and reports
