@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // fakeSteps replace the steps of .ci/long.
@@ -97,19 +98,22 @@ func TestLongReportsEachStep(t *testing.T) {
 
 // recordedSteps depend on files that git ignores. The step slow reads documents, and sim does not.
 const recordedSteps = `steps() {
+	step manual rewrites '' sed -i '1a #' .ci/long
 	step gate slow '' true
 	step gate sim '' test ! -e ignored/fails
 	step gate soak '' soak
 	step manual edits '' touch added.go
+	step manual litters '' sh -c 'touch core; exit 1'
 }
 soak() { [ ! -e ignored/dies ] || kill -KILL $$; }
 `
 
 func TestLongKeepsVerdicts(t *testing.T) {
+	testsize.LeaveToCI(t)
 	c := newCheckout(t, recordedSteps, "git")
 	c.write(".gitignore", "/ignored\n")
 	c.write("ignored/dies", "")
-	c.write("docs/a.md", "text\n")
+	c.write("notes/a.md", "text\n")
 	const commit = "git add -A ':!gate.txt' && git -c user.name=a -c user.email=a@example.com commit -qm a"
 	const gate, list = ".ci/long --record gate.txt gate", ".ci/long --record gate.txt --list gate"
 	const nothingRuns = `logs in \S+ the verdicts`
@@ -119,22 +123,27 @@ func TestLongKeepsVerdicts(t *testing.T) {
 		line, want string
 		status     int
 	}{
-		{list, `^missing slow missing sim missing soak$`, 1},
+		{list + "; ls gate.txt", `^missing slow missing sim missing soak ls: `, 2},
 		{gate + "; cat gate.txt", `PASS slow \w+ 42 20\S+Z \d+s - \w{16} PASS sim \w+ 42 \S+ \S+ - \w{16}$`, 0},
 		{"rm ignored/dies; " + gate, `logs in \S+ PASS soak \d+ s the verdicts .* passed slow PASS at \w+, seed 42, .* passed soak`, 0},
-		{"cd docs; ../.ci/long --record ../gate.txt gate", nothingRuns, 0},
-		{"echo more >docs/a.md; " + list, `^stale slow .* passed sim .* passed soak`, 1},
+		{"cd notes; ../.ci/long --record ../gate.txt gate", nothingRuns, 0},
+		{"echo more >notes/a.md; " + list, `^stale slow .* passed sim .* passed soak`, 1},
 		{gate, `logs in \S+ PASS slow \d+ s the verdicts`, 0},
 		{commit + " && " + gate, nothingRuns, 0},
 		{list + " --for 1m", `^stale slow .* stale sim`, 1},
-		{"touch a.go ignored/fails; " + gate, `PASS slow .* FAIL sim .* PASS soak .* passed slow .* failed sim FAIL at`, 1},
-		{"rm ignored/fails; touch docs/b.md; " + gate, `logs in \S+ PASS slow \d+ s the verdicts .* failed sim`, 1},
+		{"touch a.go ignored/fails; " + gate, `PASS slow .* FAIL sim .* PASS soak .* passed slow .* failed sim FAIL at .* replay: TEST_SEED=42 .ci/long sim passed`, 1},
+		{"rm ignored/fails; touch notes/b.md; " + gate, `logs in \S+ PASS slow \d+ s the verdicts .* failed sim`, 1},
 		{".ci/long --record gate.txt sim --for 1m", nothingRuns, 1},
 		{"echo fixed >a.go; " + gate, `PASS sim .* passed sim`, 0},
-		{`sed -i 's/$/\r/' gate.txt; truncate -s -2 gate.txt; ` + gate, nothingRuns, 0},
+		{`sed -i '1s/^/\xEF\xBB\xBF/; s/$/\r/' gate.txt; truncate -s -2 gate.txt; ` + gate, nothingRuns, 0},
 		{".ci/long --record gate.txt edits; rm added.go; .ci/long --record gate.txt --list edits", `stale edits PASS at \S+ seed 42, \S+$`, 1},
-		{list, `^passed slow`, 0},
-		{".ci/long --record docs/a.md gate", `line 1 of \S+ is no verdict .* name a new file`, 64},
+		{"printf 'PASS sim 12' >>gate.txt; " + list, `^passed slow .* passed sim`, 0},
+		{".ci/long --record gate.txt litters; rm core; .ci/long --record gate.txt --list litters", `failed litters .* litters$`, 1},
+		{"chmod +x a.go; " + list, `^stale slow .* stale sim`, 1},
+		{gate + "; rm .gitignore; " + list, `stale soak \S+ at \S+ seed 42, \S+$`, 1},
+		{".ci/long --record '*' sim; echo again >a.go; .ci/long --record '*' --list sim", `stale sim`, 1},
+		{".ci/long --record gate.txt rewrites soak", `PASS soak .* stale rewrites .* stale soak`, 1},
+		{".ci/long --record notes/a.md gate", `line 1 of \S+ is no verdict .* name a new file`, 64},
 		{".ci/long --record gone/gate.txt gate", `cannot use`, 64},
 		{".ci/long gate --record", `takes the name of a file`, 64},
 	} {

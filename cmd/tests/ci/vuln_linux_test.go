@@ -31,7 +31,7 @@ func TestVulnFailsOnlyForWhatIsNotExplained(t *testing.T) {
 		c.expect(vuln, []string{`dmutex-failover:linux$`, `explain in SECURITY.md .* GO-1: bad`}[status], status)
 	}
 	c.write("found", "no JSON")
-	c.expect(vuln+" || exit 1", `parse error`, 1)
+	c.expect(vuln+" || exit 1", `jq: .*error`, 1)
 	c.write("found", explained)
 	c.expect("touch linked; "+vuln, `dmutex:linux`, 1)
 }
