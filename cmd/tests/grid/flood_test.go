@@ -65,7 +65,8 @@ func (r row) promisesGoodput() bool {
 	isNamedAsLimit := r.kind.name == "brief-locks" && r.way == embedded ||
 		r.kind.name == "lists" && r.roundTrip == 300*ms ||
 		r.way.nodes() > 1 && r.deadline < time.Second
-	return r.link == clean && r.roundTrip <= 300*ms && r.hasTime() && !isNamedAsLimit
+	isClean := r.link == clean || r.link == wideUplink || r.link == wideDownlink
+	return isClean && r.roundTrip <= 300*ms && r.hasTime() && !isNamedAsLimit
 }
 
 // lead acquires a lock with a TTL, which is zero for that of the members. It returns a function

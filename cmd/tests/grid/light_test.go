@@ -87,7 +87,7 @@ func (r row) seeds() uint64 {
 }
 
 // missesRetransmissions reports whether each lost packet makes many calls miss their deadlines. The
-// status can then report an overload, as LIMITS.md says.
+// status can then report an overload, as ADMISSION.md says.
 func (r row) missesRetransmissions() bool { return r.link == lossy && r.deadline <= 200*ms }
 
 // serveLightLoads returns the mean service of each row that has run.
