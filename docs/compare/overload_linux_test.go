@@ -10,7 +10,7 @@ func TestOverloadCheckUsesMediansButCountsEveryLoss(t *testing.T) {
 		}
 		return c
 	}
-	good, slow, lossy := round(90, 0), round(70, 0), round(90, 1)
+	good, slow, lossy := round(51, 0), round(49, 0), round(90, 1)
 	for name, test := range map[string]struct {
 		rounds []curve
 		passes bool
