@@ -80,12 +80,12 @@ func (d *Description) validate(keys []string, body []byte) error {
 	if d.at(keys...) == nil {
 		return nil
 	}
-	location := documentURL + "#"
+	location := []string{documentURL + "#"}
 	for _, key := range keys {
-		location += "/" + url.PathEscape(strings.ReplaceAll(key, "/", "~1"))
+		location = append(location, url.PathEscape(strings.ReplaceAll(key, "/", "~1")))
 	}
 	d.mu.Lock()
-	schema, err := d.compiler.Compile(location)
+	schema, err := d.compiler.Compile(strings.Join(location, "/"))
 	d.mu.Unlock()
 	if err != nil {
 		return err
