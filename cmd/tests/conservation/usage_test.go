@@ -10,6 +10,7 @@ import (
 	"runtime/pprof"
 	"slices"
 	"strings"
+	"testing"
 	"testing/synctest"
 )
 
@@ -128,7 +129,7 @@ func largeArrays() map[string]int {
 // entries count as small objects, or a buffer that is as large as the largest burst so far.
 func growsByChance(function string) bool {
 	const core = "github.com/treequorum/dmutex/node."
-	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "runtime.(*timers).", "crypto/tls.", core+"(*outbox).", core+"(*shared).send")
+	return hasPrefix(function, "internal/runtime/maps.", "runtime.map", "runtime.(*timers).", "crypto/tls.", core+"(*outbox).", core+"(*environment).send")
 }
 
 // allocator returns the innermost function of a stack that does not just allocate for its caller.
@@ -156,4 +157,14 @@ func (p *participants) writeProfile() {
 	p.check(err)
 	defer file.Close()
 	p.check(pprof.WriteHeapProfile(file))
+}
+
+// After a rename, a buffer of the core would fail TestConservation whenever its largest burst grows.
+func TestCoreHasTheBuffersThatGrowByChance(t *testing.T) {
+	source, err := os.ReadFile("../../../node/environment.go")
+	for _, method := range []string{"*environment) send(", "*outbox) "} {
+		if !strings.Contains(string(source), method) {
+			t.Errorf("node/environment.go lacks %q (%v): correct growsByChance", method, err)
+		}
+	}
 }
