@@ -21,4 +21,14 @@ func (s limiter) acquire(ctx context.Context, stop <-chan struct{}) bool {
 	return false
 }
 
+// tryAcquire is like acquire, but does not wait.
+func (s limiter) tryAcquire() bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
 func (s limiter) release() { <-s }

@@ -100,17 +100,21 @@ func (n *Node) admitWatch(ctx context.Context, name string) (*admittedRead, erro
 
 // paceInspection blocks until the members can answer the inspection of a lock. It reports false if
 // ctx ends while it waits.
+//
+// The callers take turns in the order of their arrival. Otherwise some answers would be prompt
+// however many callers wait, and admission would see no queue.
 func (n *Node) paceInspection(ctx context.Context) bool {
-	for {
-		var wait time.Duration
-		n.step(func(l *loop) {
-			wait = -l.since(l.nextInspection)
-			if wait <= 0 {
-				l.nextInspection = max(l.nextInspection, l.after(-inspectionBurst)).Add(node.Duration(inspectionGap))
-			}
-		})
-		if wait <= 0 || !async.Sleep(ctx, wait) {
-			return wait <= 0
-		}
+	if !n.inspectionTurn.tryAcquire() && !n.inspectionTurn.acquire(ctx, nil) {
+		return false
 	}
+	defer n.inspectionTurn.release()
+	var wait time.Duration
+	n.step(func(l *loop) { wait = -l.since(l.nextInspection) })
+	if wait > 0 && !async.Sleep(ctx, wait) {
+		return false
+	}
+	n.step(func(l *loop) {
+		l.nextInspection = max(l.nextInspection, l.after(-inspectionBurst)).Add(node.Duration(inspectionGap))
+	})
+	return true
 }
