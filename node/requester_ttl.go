@@ -90,13 +90,25 @@ func (rq *requester) extendShortGrants(p *peer, m *Message) {
 	}
 }
 
-// upFor returns the members that are up, and that answer in time for the TTL of a request (R21).
+// upFor returns the members that are up, and that answer in time for the TTL of a request (R21). If
+// the steady members suffice, it leaves out the others.
 func (env *environment) upFor(r *request) quorum.Set {
 	up := env.upSet()
-	if r.ttl.duration == 0 || env.now < r.ttl.since.Add(r.ttl.timing.grantValidity) {
+	if r.ttl.duration != 0 && env.now < r.ttl.since.Add(r.ttl.timing.grantValidity) {
 		return up
 	}
-	return env.answeringWithin(up, r.ttl.timing.grantValidity)
+	if steady := env.steadyFor(r, up); steady == up || env.hasQuorum(steady) {
+		return steady
+	}
+	return env.answeringWithin(up, env.timingOf(r).grantValidity)
+}
+
+// steadyFor returns the members in up that answer so early that their grants last until the next
+// KeepAlive is answered. If replies take almost a TTL, each of them brings its member up for a
+// moment, but its grant expires before the next one.
+func (env *environment) steadyFor(r *request, up quorum.Set) quorum.Set {
+	tm := env.timingOf(r)
+	return env.answeringWithin(up, tm.grantValidity-tm.keepAliveWaiting)
 }
 
 // preferLongerTTL moves the first caller with a longer TTL to the head of the local queue, if the

@@ -28,7 +28,7 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29: the settings differ.
 	case enough:
 		r.quorumLoss.since = 0
-		if r.quorumLoss.unsteadySince != 0 && rq.hasSteadyQuorum(r, up.Minus(ahead)) {
+		if r.quorumLoss.unsteadySince != 0 && rq.env.hasQuorum(rq.env.steadyFor(r, up.Minus(ahead))) {
 			r.quorumLoss.unsteadySince = 0
 		}
 	default:
@@ -52,14 +52,6 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	} else {
 		rq.preferLongerTTL(r)
 	}
-}
-
-// hasSteadyQuorum reports whether a quorum of the members in up answers so early that its grants
-// last until the next KeepAlive is answered (R23). If replies take almost a TTL, each of them
-// brings its member up for a moment, but the grants may never be valid at the same time.
-func (rq *requester) hasSteadyQuorum(r *request, up quorum.Set) bool {
-	tm := rq.env.timingOf(r)
-	return rq.env.hasQuorum(rq.env.answeringWithin(up, tm.grantValidity-tm.keepAliveWaiting))
 }
 
 // withdrawalTime returns when a request that lacks a quorum is withdrawn (R23).
