@@ -22,6 +22,8 @@ type highWater struct {
 	highest uint64 // The highest token accepted or learned, over all locks.
 	ceiling uint64 // The ceiling that is written, or that is about to be written.
 
+	awaitsTime bool // The marks stem from a directory that may be a snapshot (R41).
+
 	recent    map[string]acceptedToken // The latest token of each lock since the last eviction.
 	older     map[string]acceptedToken // The previous generation of recent, which is evicted next.
 	olderMark uint64                   // No token in older is above this value.
@@ -92,6 +94,27 @@ func (hw *highWater) start() {
 	hw.raise(hw.env.disk.written.Ceiling) // R41: the ceiling covers all tokens from before a crash.
 	hw.raise(hw.env.latest().HighWater)   // R42: each configuration carries a mark.
 	hw.reserve(hw.highest)
+	hw.awaitsTime = hw.env.mayBeSnapshot()
+}
+
+// mayBeSnapshot reports whether a starting member may have accepted tokens that its directory lacks.
+func (env *environment) mayBeSnapshot() bool {
+	return env.disk.present && env.latest().Committed() && !env.cfg.Standalone
+}
+
+// raiseToAgreedTime makes the tokens rise even after a restored snapshot, because they do not run ahead
+// of the members' wall clocks (R41, R66). It counts from the end of the startup wait instead of waiting
+// for that end, so that all members have written their ceilings by then.
+func (mb *member) raiseToAgreedTime() {
+	hw := &mb.highWater
+	if !hw.awaitsTime {
+		return
+	}
+	if wall, agree := mb.env.agreedWallClock(); agree {
+		hw.awaitsTime = false
+		hw.raise(uint64(Duration(wall)/Microsecond + max(0, mb.startup.at.Sub(mb.env.now))/Microsecond))
+		hw.reserve(hw.highest)
+	}
 }
 
 // reserve keeps the ceiling well above a token, so that no later token waits for a write (R41).

@@ -128,18 +128,36 @@ func (n *Core) mustEmptyLog() bool {
 
 // wallClocks implements the method WallClocks of value.Host.
 func (env *environment) wallClocks() (reached, bound int64, ok bool) {
-	var clocks []int64
+	clocks := env.knownWallClocks()
+	majority := env.latest().majority()
+	if len(clocks) < majority {
+		return 0, value.Never, false // Any time is possible.
+	}
+	return clocks[len(clocks)-majority], clocks[majority-1], true
+}
+
+// agreedWallClock returns the time that the wall clocks of a majority have reached. The second result
+// reports whether any majority of the clocks is so close together that all of them can be right.
+func (env *environment) agreedWallClock() (wall int64, agree bool) {
+	clocks := env.knownWallClocks()
+	majority := env.latest().majority()
+	for i := 0; i+majority <= len(clocks); i++ {
+		if Duration(clocks[i+majority-1]-clocks[i]) <= 2*env.cfg.Limits.ClockError {
+			return clocks[len(clocks)-majority], true
+		}
+	}
+	return 0, false
+}
+
+// knownWallClocks returns the wall clocks that the voters have recently reported, in ascending order.
+func (env *environment) knownWallClocks() (clocks []int64) {
 	for _, i := range env.latest().peers {
 		if wall, known := env.wallClockOf(&env.peers[i]); known {
 			clocks = append(clocks, wall)
 		}
 	}
-	majority := env.latest().majority()
-	if len(clocks) < majority {
-		return 0, value.Never, false // Any time is possible.
-	}
 	slices.Sort(clocks)
-	return clocks[len(clocks)-majority], clocks[majority-1], true
+	return clocks
 }
 
 // wallClockOf returns the wall clock of a member, if the member has reported it within a lease TTL.

@@ -42,6 +42,7 @@ func newVoter(tb testing.TB) *solo {
 	s := newSolo(tb, "b", 3, func(cfg *Config) {
 		cfg.PersistentState, cfg.Limits.TokenReserve = voterState("b", configuration(1, "abc")), 10
 	})
+	s.n.member.highWater.awaitsTime = false // The wall clocks would raise the mark (R41).
 	s.write(true)
 	s.waitWith(s.n.env.timing.startupWait, "a", "c")
 	return s

@@ -78,6 +78,12 @@ var versionAttacks = []attack{
 		c.Reserve(1, 0)
 		commitAfterCrash(c)
 	}},
+	{"R41: after a snapshot, the agreed time covers the member's high-water mark", 3, fallingToken, func(c *model) {
+		c.acquire(x, 0, 1)
+		c.commit(x, 2, 0, 1)
+		c.Restore(1, 0)
+		commitAfterCrash(c)
+	}},
 	{"R42: a configuration's mark covers the promises", 3, fallingToken, func(c *model) {
 		growAfterToken(c, func(*Choice) {})
 	}},

@@ -37,11 +37,14 @@
 //   - All nodes agree on the voters of each version, and consecutive versions differ by one voter.
 //     The Spin models in node/lab/model check that within bounds.
 //   - The lease TTL never changes.
-//   - Only one process at a time uses a member's state directory, which is never rolled back.
+//   - Only one process at a time uses a member's state directory. A snapshot rolls back only its
+//     ceiling, and the member knows the agreed time before it accepts another token.
 //   - Integers do not overflow.
 //
 // The simulator cannot see when a request begins to hold a lock, so it does not take the steps of
 // move.go. It checks their consequence instead: no lease relies on a grant after its move.
+//
+// Nor does it take the step Restore. After a snapshot, it checks only the guarantees.
 //
 // The steps use true time. theoremDrift proves that drifting clocks can measure the intervals, but
 // only the simulator checks that the nodes measure them in that way.

@@ -118,6 +118,14 @@ func (s *Lock) Crash(m Member) {
 	s.mark[m] = max(s.ceiling[m], s.versionMark[s.named[m]])
 }
 
+// Restore starts a member on a snapshot of its directory, with the time on which the wall clocks of a
+// majority agree as its mark. That the tokens have stayed below this time is a premise about the clocks.
+func (s *Lock) Restore(m Member, time Token) {
+	s.require("R41: after a snapshot, the agreed time covers the member's high-water mark", time >= s.mark[m])
+	s.mark[m] = time
+	s.ceiling[m] = time
+}
+
 // Commit delivers the token that the holder has proposed during its lease.
 func (s *Lock) Commit(p Proposal, accepted, granting Quorum, l Lease) {
 	s.require("R27: a token is delivered only after it is committed",

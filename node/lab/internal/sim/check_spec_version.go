@@ -30,7 +30,7 @@ const maxSpecMembers = 64
 func specVersion(version uint64) spec.Version { return spec.Version(version) - 1 }
 
 // useConfiguration takes the step Choose for a configuration that has just been committed. It ends
-// the check after a recovery or a second founding, which the specification does not cover.
+// the check after a recovery, a snapshot or a second founding, which the specification does not cover.
 func (c *conformance) useConfiguration(next *membership.Configuration) {
 	v := &c.versions
 	if v.cluster == 0 {

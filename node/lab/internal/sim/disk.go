@@ -22,7 +22,8 @@ type disk struct {
 	unsynced *node.PersistentState // The state that a torn write has left in the page cache, or nil.
 	writing  *node.PersistentState // The outstanding write, or nil.
 	log      valueLog
-	full     bool // Every write fails, and leaves the old state.
+	full     bool  // Every write fails, and leaves the old state.
+	snapshot *disk // An earlier content that the disk can return to, or nil.
 }
 
 // read returns the state that a new process would find.
@@ -135,6 +136,23 @@ func (p *process) tearWrite() {
 		d.unsynced = nil
 	}
 	d.writing = nil
+}
+
+// useSnapshots takes a snapshot of the disk of a machine that is about to start, or restores the latest
+// one. It takes none while the members change.
+func (s *injector) useSnapshots(p *process) {
+	d := &p.disk
+	c := d.read().Membership.Configuration
+	switch {
+	case !s.opt.Faults.Snapshots || s.quiet || !c.Committed() || len(c.Voters) != s.opt.Members:
+	case d.snapshot == nil || chance(s.rand, 0.1):
+		s.trace("%s takes a snapshot", p.name)
+		d.snapshot = &disk{state: d.read(), log: d.log}
+	case chance(s.rand, 0.8):
+		s.trace("%s RETURNS TO ITS SNAPSHOT", p.name)
+		s.spec.stopIf(true) // The specification has no wall clocks, so it cannot tell the argument of Restore.
+		*d = disk{state: d.snapshot.state, log: d.snapshot.log, snapshot: d.snapshot}
+	}
 }
 
 // fillDisk makes all writes of a machine fail for d.

@@ -135,8 +135,8 @@ func limitExcuses() []Exception {
 		limits, "new-settings",
 		"The check against the specification ends when a node runs with another lease TTL, after " +
 			"`recover` or a second founding, or when 64 directories have been voters. The other checkers continue.",
-		"That check does not cover a change of `ttl`, a recovery or a second founding, for which the " +
-			"simulator relies on its other checkers.",
+		"That check does not cover a change of `ttl`, a recovery, a snapshot or a second founding, " +
+			"for which the simulator relies on its other checkers.",
 	}}
 }
 
@@ -194,7 +194,8 @@ func safetyRestraints() []Exception {
 		"A clock must advance by 0.9 to 1.1 seconds per second (the setting `max-clock-drift`).",
 	}, {
 		guarantees, "snapshots",
-		"No state directory is rolled back, and every copy of a directory is detected.",
+		"A state directory is rolled back only in runs without values, partitions, wrong wall clocks or changes " +
+			"of the members. Every copy of a directory is detected.",
 		"A member cannot detect that its disk was restored from a snapshot or cloned with its virtual machine.",
 	}, {
 		guarantees, "standalone state",

@@ -81,6 +81,7 @@ func findings() []finding {
 		{"VotesOfAnyVersion", "membership", 1500},
 		{"TreeVoteAtOnce", "membership", 10},
 		{"CeilingForgotten", "tokens", 10},
+		{"SnapshotTrusted", "snapshots", 10},
 		{"GrantsNotSaved", "clean", 50},
 		{"OmittedWithoutWait", "clean", 300},
 		{"OmittedRenewed", "clean", 300},

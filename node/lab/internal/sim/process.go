@@ -171,6 +171,7 @@ func addresses(names []string) map[string]string {
 func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
+	s.injector.useSnapshots(p)
 	cfg := p.coreConfig()
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -20,6 +21,7 @@ func Profiles() map[string]func(*Options) {
 		"":            func(*Options) {},
 		AllProfiles:   drawProfile,
 		"tokens":      TokensProfile,
+		"snapshots":   SnapshotsProfile,
 		"restarts":    RestartsProfile,
 		"votes":       VotesProfile,
 		"pauses":      PausesProfile,
@@ -75,8 +77,8 @@ func weight(profile string) int {
 	switch profile {
 	case AllProfiles:
 		return 0
-	case "clean-votes", "crowds", "delays", "drift", "duplicates", "fixed", "late", "reboots", "steady", "tokens",
-		"votes":
+	case "clean-votes", "crowds", "delays", "drift", "duplicates", "fixed", "late", "reboots", "snapshots",
+		"steady", "tokens", "votes":
 		return 1 // A seed takes about seven times as long as that of another profile.
 	case "cached", "clean", "geography", "handoffs", "kinds", "membership", "values":
 		return 24 // These profiles combine the most features.
@@ -165,6 +167,22 @@ func TokensProfile(o *Options) {
 		Lasts: ttl,
 		Walls: true,
 		Kinds: []FaultKind{FaultCrash, FaultReboot, FaultWall, FaultCutTwoWay, FaultIsolate, FaultPause},
+	}
+}
+
+// SnapshotsProfile is TokensProfile for members that start on snapshots of their directories. Their
+// wall clocks are right, and they can hear each other, so the tokens must still rise (R41).
+func SnapshotsProfile(o *Options) {
+	TokensProfile(o)
+	o.Profile = "snapshots"
+	o.Directories = true
+	// With the default reserve, each crash moves the mark a second ahead, which is several short TTLs.
+	o.Limits.TokenReserve = cmp.Or(o.Limits.TokenReserve, 1024)
+	o.Faults = FaultOptions{
+		Every:     2 * o.TTL,
+		Lasts:     o.TTL / 2,
+		Snapshots: true,
+		Kinds:     []FaultKind{FaultCrash, FaultCrashMany, FaultCrashMany, FaultReboot, FaultLoop, FaultRate},
 	}
 }
 
