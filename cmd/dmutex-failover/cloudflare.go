@@ -21,6 +21,9 @@ const (
 	spareRequests = 50
 )
 
+// pingTime is the silence after which a connection is tested, and the time that the test may take.
+const pingTime = 4 * time.Second
+
 var quotaPattern = regexp.MustCompile(`;\s*r=(\d+);\s*t=(\d+)`)
 
 // cloudflareClient sends the requests of the provider, which by itself would list the whole zone for each
@@ -34,7 +37,10 @@ type cloudflareClient struct {
 }
 
 func newCloudflareClient() *cloudflareClient {
-	return &cloudflareClient{http: new(http.Client), slots: make(chan struct{}, maxRequests)}
+	// All requests share one HTTP/2 connection, and only a ping shows that its route is gone.
+	pings := &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, HTTP2: pings}
+	return &cloudflareClient{http: &http.Client{Transport: transport}, slots: make(chan struct{}, maxRequests)}
 }
 
 // Do implements the provider's interface HTTPClient.
