@@ -15,6 +15,7 @@ func TestBackgroundWorkKeepsTheLock(t *testing.T) {
 		"an orphan":   "(" + work + ")",
 		"nohup":       `nohup sh -c 'read line; echo finished' <&3 2>&1 &`,
 		"a successor": `(sleep 0.5; ` + work + `) &`,
+		"a new group": `bash -c 'set -m; sh -c "read line; echo finished" <&3 &'`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -22,7 +23,7 @@ func TestBackgroundWorkKeepsTheLock(t *testing.T) {
 			p := launch(t, address, "lock", "a", "--", "sh", "-c", "exec 3<&0; "+script+"\necho exiting")
 			p.wantLine("exiting")
 			p.awaitMessage("its background processes keep the lock: sh (pid ")
-			p.wantMessage("setsid")
+			p.wantMessage("--leave-background")
 			launch(t, address, "lock", "a", "--try", "--", "true").want(exitBusy)
 			_ = p.stdin.Close()
 			p.wantLine("finished")
@@ -38,10 +39,10 @@ func TestLeftoversEndBeforeTheLock(t *testing.T) {
 	for name, test := range map[string]struct {
 		flags  []string
 		signal syscall.Signal
-		warns  bool
+		status int
 	}{
-		"a time limit":   {flags: []string{"--max-hold", "2s"}, warns: true},
-		"a signal":       {signal: syscall.SIGTERM, warns: true},
+		"a time limit":   {flags: []string{"--max-hold", "2s"}, status: exitOverdue},
+		"a signal":       {signal: syscall.SIGTERM, status: -int(syscall.SIGTERM)},
 		"a stop signal":  {flags: []string{"--stop-signal", "QUIT"}},
 		"a health check": {flags: []string{"--health-cmd", "true"}},
 	} {
@@ -54,11 +55,11 @@ func TestLeftoversEndBeforeTheLock(t *testing.T) {
 				p.awaitMessage("keep the lock")
 				p.signal(test.signal)
 			}
-			p.want(exitOK)
+			p.want(test.status)
 			if runs(leftover) {
 				t.Error("the process has outlived the lock")
 			}
-			if text := p.stderr.String(); strings.Contains(text, cutShort) != test.warns {
+			if text := p.stderr.String(); strings.Contains(text, cutShort) != (test.status != exitOK) {
 				t.Errorf("it wrote %q", text)
 			}
 		})
@@ -94,4 +95,14 @@ func TestDaemonDetaches(t *testing.T) {
 	if !runs(daemon) {
 		t.Error("the daemon was stopped")
 	}
+}
+
+// The lock is free beside the background process, so that process must not count as nested.
+func TestBackgroundThatIsLeftLocksForItself(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	const script = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`
+	p := launch(t, address, "lock", "a", "--leave-background", "--", "sh", "-c", script, os.Args[0])
+	p.wantLine("again")
+	p.want(exitOK)
 }

@@ -43,7 +43,7 @@ func TestHabitsOfOtherToolsSayWhatToType(t *testing.T) {
 		"a -c true":                            {"-- sh -c"},
 		"a --command true":                     {"-- sh -c"},
 		"-u a":                                 {"dmutex unlock NAME"},
-		"-o a -- true":                         {"omit it"},
+		"-o a -- true":                         {"--leave-background"},
 		"-F a -- true":                         {"omit it"},
 		"--verbose a -- true":                  {"omit it"},
 		"9":                                    {"file descriptor 9", dash},

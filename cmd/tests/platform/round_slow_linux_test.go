@@ -68,6 +68,7 @@ type round struct {
 type write struct {
 	name      string
 	inGroup   bool // The process was in the command's process group.
+	isDaemon  bool // The process had left the session of "dmutex lock".
 	forceDone bool // The write follows forceDoneLine.
 }
 
@@ -79,7 +80,7 @@ type exception struct {
 
 // exceptions are those of "Platforms" and "Exceptions" in docs/understanding/GUARANTEES.md.
 var exceptions = []exception{
-	{"outside the group of a command that succeeded", func(r *round, w write) bool { return r.exitedByItself && !w.inGroup }},
+	{"a daemon of a command that succeeded", func(r *round, w write) bool { return r.exitedByItself && w.isDaemon }},
 	{"a forced unlock does not wait", func(r *round, w write) bool { return r.forced && !w.forceDone }},
 	{"outside the group, with dmutex lock and its guard both killed or paused", func(r *round, w write) bool {
 		return !w.inGroup && r.nextHolderAt.Sub(r.unsupervisedAt) < reactionTime
@@ -250,13 +251,13 @@ func (r *round) awaitNextHolder() {
 	r.logf("the next holder has started")
 }
 
-// endBackgroundWork kills what a script that has succeeded has left in its group, and so keeps the lock.
+// endBackgroundWork kills what a script that has succeeded has left in its session, and so keeps the lock.
 func (r *round) endBackgroundWork() {
 	if !r.exitedByItself {
 		return
 	}
 	for _, p := range r.processes() {
-		if p.group == r.command && p.name != "(lock-deadman)" {
+		if p.session == r.lock && !p.dmutex {
 			_ = syscall.Kill(p.pid, syscall.SIGKILL)
 		}
 	}
@@ -290,12 +291,12 @@ func (r *round) check() []string {
 	overlaps := make(map[write]int)
 	var w write
 	for line := range strings.Lines(after) {
-		var group int
-		if _, err := fmt.Sscanf(line, "write %d %s\n", &group, &w.name); err != nil {
+		var group, session int
+		if _, err := fmt.Sscanf(line, "write %d %d %s\n", &group, &session, &w.name); err != nil {
 			w.forceDone = w.forceDone || line == forceDoneLine+"\n"
 			continue
 		}
-		w.inGroup = group == r.command
+		w.inGroup, w.isDaemon = group == r.command, session != r.lock
 		if i := slices.IndexFunc(exceptions, func(e exception) bool { return e.applies(r, w) }); i >= 0 {
 			needed[exceptions[i].name] = true
 		} else {
@@ -352,9 +353,9 @@ func (r *round) continueAll() {
 
 // process is the holder or one of its descendants.
 type process struct {
-	pid, parent, group int
-	name, state        string
-	dmutex             bool // It runs the dmutex program.
+	pid, parent, group, session int
+	name, state                 string
+	dmutex                      bool // It runs the dmutex program.
 }
 
 // process returns the process with an ID, if it is alive and belongs to the round.
@@ -366,7 +367,7 @@ func (r *round) process(pid int) (process, bool) {
 	program, _ := os.Readlink(dir + "/exe")
 	stat, _ := os.ReadFile(dir + "/stat")
 	p := process{dmutex: program == r.self}
-	_, err := fmt.Sscan(string(stat), &p.pid, &p.name, &p.state, &p.parent, &p.group)
+	_, err := fmt.Sscan(string(stat), &p.pid, &p.name, &p.state, &p.parent, &p.group, &p.session)
 	return p, err == nil && p.group > 1
 }
 

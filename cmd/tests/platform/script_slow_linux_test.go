@@ -11,13 +11,13 @@ import (
 // scriptFrame surrounds the functions of a script for bash. Without an argument the script runs
 // main, after a line on its standard input. With an argument it runs the function of that name.
 //
-// A worker appends its process group and its name to the log 20 times a second, for at most a
+// A worker appends its process group, its session and its name to the log 20 times a second, for at most a
 // minute. The next holder fills the FIFO, which makes all workers write at once.
 const scriptFrame = `ulimit -c 0
 exec 9<>fifo
 stops='TERM INT HUP QUIT ABRT'
 nap() { read -rt "$1" -u 9; }
-write() { read -ra stat </proc/$BASHPID/stat; echo "write ${stat[4]} $1" >>log; }
+write() { read -ra stat </proc/$BASHPID/stat; echo "write ${stat[4]} ${stat[5]} $1" >>log; }
 work() { left=${2:-1200}; while ((left-- > 0)); do write "$1"; nap 0.05; done; }
 hop() { write "$1"; nap 0.004; if (($2 > 0)); then hop "$1" $(($2 - 1)) & else work "$1"; fi; }
 %s
@@ -53,6 +53,7 @@ var (
 		`setsid --fork bash "$0" NAME &`,
 		`timeout 60 bash "$0" NAME &`,
 		`set -m; NAME & set +m;`,
+		`: > >(NAME);`,
 		`"$PROGRAM" lock NAME --stop-timeout 400ms -- bash "$0" NAME &`,
 	}
 	traps = []string{

@@ -31,6 +31,7 @@ const (
 	stubbornScript = `main() { { trap '' $stops; work stubborn; } & cat; }`
 	// timeout puts its command into a new process group.
 	escapingScript = `escaped() { trap '' $stops; work escaped; }; main() { timeout 60 bash "$0" escaped & cat; }`
+	daemonScript   = `daemon() { work daemon; }; main() { setsid bash "$0" daemon & cat; }`
 )
 
 // These are the times of the steps of fixed scenarios. A forwarded signal arrives between them.
@@ -49,7 +50,7 @@ func fixed(script string, steps ...step) scenario {
 // round fails if the next holder never starts, or if a worker writes after that start. The test
 // allows three exceptions, which docs/understanding/GUARANTEES.md admits:
 //
-//   - The command has succeeded without a request to stop.
+//   - The worker is a daemon, and the command has succeeded without a request to stop.
 //   - A forced unlock is less than 3 s old.
 //   - The worker has left the process group, and "dmutex lock" and its guard are both killed or
 //     paused. This exception lasts until 250 ms after the pause.
@@ -106,7 +107,7 @@ func TestCrowdedHost(t *testing.T) {
 func TestExceptionsOfSupervisionAreNeeded(t *testing.T) {
 	needUtilities(t)
 	causes := []scenario{ // They are in the order of the exceptions.
-		fixed(escapingScript, exitByItself(first)),
+		fixed(daemonScript, exitByItself(first)),
 		fixed(stubbornScript, send(first, syscall.SIGSTOP, theLock), forceUnlock(first)),
 		fixed(escapingScript, send(first, syscall.SIGSTOP, both)),
 	}

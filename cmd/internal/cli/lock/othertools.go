@@ -42,7 +42,7 @@ func otherFlagAdvice(flag string) string {
 	case "-u", "--unlock":
 		return `the lock is released when the command exits; to stop another holder, write "dmutex unlock NAME"`
 	case "-o", "--close":
-		return "omit it, because the command inherits no descriptor of the lock"
+		return "write --leave-background, so that the command's background processes do not keep the lock"
 	case "-F", "--no-fork":
 		return "omit it, because lock must keep running to renew the lease"
 	case "--verbose", "-verbose":

@@ -35,10 +35,11 @@
 // out of reach. The kernel's part is the dead man's switch, a small child process of the guard that
 // deadman_linux.go explains.
 //
-// # Nested commands
+// # The end of a command
 //
-// A descendant of the command can use the command's lease (see [Join]). If the command exits with
-// 0, the supervisor waits for such descendants. All others continue without the lock.
+// If the command exits with 0, the supervisor waits for its background work: the descendants that
+// are still in its session. It also waits for those that use the command's lease (see [Join]). All
+// others are daemons, and continue without the lock. docs/reference/STOPPING.md has all cases.
 //
 // # macOS
 //

@@ -15,63 +15,66 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/leaseclock"
 )
 
-// leftovers describes the processes that remain in the group of a command that has succeeded. They
-// are work that the command has forgotten to wait for, so they keep the lock.
+// leftovers describes the background work of a command that has succeeded: the processes that it has
+// forgotten to wait for, and that are no daemons. They keep the lock.
 type leftovers struct {
 	exitedAt  time.Duration
 	members   []procStat // The result of the latest search.
 	searchDue time.Duration
-	found     bool // They have outlived the command by more than a moment.
 	reported  bool
+	stopped   bool // They belong to a server.
 }
 
-// awaitLeftovers postpones the release while the command's group has a process. It stops those of a
-// server instead, because nothing checks their health.
-func (s *supervisor) awaitLeftovers() {
+// awaitLeftovers postpones the release while there is background work, and reports whether there may be
+// any. It stops that of a server instead, because nothing checks its health.
+func (s *supervisor) awaitLeftovers() bool {
 	const patience = 3 * time.Second
 	waited := leaseclock.Now() - s.leftovers.exitedAt
-	if waited < machine.Spread || !s.hasLeftovers() { // At first, a daemon may be about to leave the group.
-		return
-	}
-	s.leftovers.found = true
 	switch {
+	case s.common.cfg.LeavesBackground:
+		return false
+	case waited < machine.Spread: // A daemon may be about to detach itself.
+		return true
+	case !s.hasLeftovers():
+		return false
 	case s.common.cfg.IsServer:
+		s.leftovers.stopped = true
 		s.common.post(machine.Event{Kind: machine.Stop})
-		return
+		return true
 	case waited >= patience && !s.leftovers.reported:
 		s.leftovers.reported = true
-		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; "+
-			`end the script with "wait", or start a daemon with "setsid"`, describeProcesses(s.leftovers.members)))
+		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; %s",
+			describeProcesses(s.leftovers.members), BackgroundAdvice))
 	}
 	s.common.post(machine.Event{Kind: machine.InUse})
+	return true
 }
 
-// hasLeftovers reports whether the command's group has a process. It lends the terminal to those that
-// have stopped, because only the command's own stops are reported.
+// hasLeftovers reports whether there is background work. It lends the terminal to the processes of the
+// command's group that have stopped, because only the command's own stops are reported.
 func (s *supervisor) hasLeftovers() bool {
 	const searchInterval = time.Second
-	l, group := &s.leftovers, s.guard.group.ID
+	l, group := &s.leftovers, s.guard.group
 	if len(l.members) > 0 && leaseclock.Now() < l.searchDue {
-		if now, err := readStat(l.members[0].pid); err == nil && now.pgrp == group && now.running() {
+		if now, err := readStat(l.members[0].pid); err == nil && now.running() && !isDaemon(now, group) {
 			return true
 		}
 	}
 	l.searchDue = leaseclock.Now() + searchInterval
-	l.members = s.groupMembers()
+	l.members = backgroundWork(group)
 	if len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
-		l.members = s.groupMembers()
+		l.members = backgroundWork(group)
 	}
-	hasStopped := slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' })
-	if hasStopped && s.jobControl.terminal.lend(group) {
+	hasStopped := slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' && p.pgrp == group.ID })
+	if hasStopped && s.jobControl.terminal.lend(group.ID) {
 		s.guard.signal(unix.SIGCONT)
 	}
 	return len(l.members) > 0
 }
 
-func (s *supervisor) groupMembers() []procStat {
-	group := s.guard.group
+func backgroundWork(group Group) []procStat {
 	processes, _ := descendants(group.ID, group.Guard)
-	return slices.DeleteFunc(processes, func(p procStat) bool { return p.pgrp != group.ID })
+	return slices.DeleteFunc(processes, func(p procStat) bool { return isDaemon(p, group) })
 }
 
 // describeProcesses names the first few processes.

@@ -11,6 +11,14 @@ var (
 	ErrCommandExited = errors.New("the enclosing command has exited")
 )
 
+// nestedKind says what a nested command is to the enclosing one, once that has exited.
+type nestedKind int
+
+const (
+	nestedWork nestedKind = iota
+	nestedDaemon
+)
+
 // Join lets this process work under the lease of an enclosing call of [Run]. The arguments identify
 // the process that made that call, as in [Processes.Alive].
 //

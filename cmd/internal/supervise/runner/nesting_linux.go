@@ -8,30 +8,45 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nesting shows a supervisor whether nested commands use its lease. Each of them holds a shared
-// flock on the supervisor's directory /proc/PID/fd, which other users cannot open.
+// nesting shows a supervisor whether nested commands use its lease. Each of them holds a shared flock
+// on a directory of the supervisor in /proc that other users cannot open. Daemons have one of their
+// own, because they are refused as soon as the command has exited.
 type nesting struct {
-	directory *os.File // It is nil before the first call of close.
+	directories [2]*os.File // The index is a nestedKind. Each is nil before its first call of close.
 }
 
-// close returns false if a nested command is running. Otherwise it makes all later calls of [Join]
-// fail, and returns true.
-func (n *nesting) close() bool {
-	if n.directory == nil {
-		n.directory, _ = os.Open("/proc/self/fd") // Without /proc, no command can have joined.
+// directoryOf returns the directory that the nested commands of one kind lock.
+func directoryOf(supervisor int, kind nestedKind) string {
+	if kind == nestedDaemon {
+		return fmt.Sprintf("/proc/%d/fd", supervisor)
 	}
-	return !errors.Is(unix.Flock(int(n.directory.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+	return fmt.Sprintf("/proc/%d/task/%[1]d/fd", supervisor)
+}
+
+// close returns false if a nested command of one kind is running. Otherwise it makes all their later calls
+// of [Join] fail, and returns true.
+func (n *nesting) close(kind nestedKind) bool {
+	if n.directories[kind] == nil {
+		n.directories[kind], _ = os.Open(directoryOf(os.Getpid(), kind)) // Without /proc, no command can have joined.
+	}
+	return !errors.Is(unix.Flock(int(n.directories[kind].Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
 // release undoes close.
 func (n *nesting) release() {
-	_ = n.directory.Close()
-	n.directory = nil
+	for _, directory := range n.directories {
+		_ = directory.Close()
+	}
+	*n = nesting{}
 }
 
 // joinNesting makes close return false in another process, until this process exits.
 func joinNesting(supervisor int) error {
-	fd, err := unix.Open(fmt.Sprintf("/proc/%d/fd", supervisor), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	kind := nestedWork
+	if self, _ := readStat(os.Getpid()); hasLeftSessionOf(self, supervisor) {
+		kind = nestedDaemon
+	}
+	fd, err := unix.Open(directoryOf(supervisor, kind), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return ErrNotNested
 	}
@@ -39,23 +54,8 @@ func joinNesting(supervisor int) error {
 		return nil
 	}
 	closeAll(fd)
-	switch {
-	case !errors.Is(err, unix.EWOULDBLOCK):
-		return ErrNotNested
-	case isLeftoverOf(supervisor): // It keeps the lease anyway.
-		return nil
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return ErrCommandExited
 	}
-	return ErrCommandExited
-}
-
-// isLeftoverOf reports whether this process is in the group of a supervisor's command. The dead man's
-// switch remains in that group when the command has exited.
-func isLeftoverOf(supervisor int) (found bool) {
-	scanProcesses(func(s procStat) {
-		if s.pgrp == unix.Getpgrp() && isDeadman(s.pid) {
-			guard, _ := readStat(s.ppid) // After an error, its parent is zero.
-			found = found || guard.ppid == supervisor
-		}
-	})
-	return found
+	return ErrNotNested
 }

@@ -6,7 +6,7 @@ package runner
 // macOS, the command of a nested lock is out of reach.
 type nesting struct{}
 
-func (*nesting) close() bool { return true }
+func (*nesting) close(nestedKind) bool { return true }
 
 func (*nesting) release() {}
 

@@ -21,6 +21,10 @@ var ErrNotRegistered = errors.New("the command was not run, because it could not
 // ErrGuardGone means that the command was killed because the guard died.
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
+// BackgroundAdvice says what to do about processes that a command has left behind.
+const BackgroundAdvice = `if they do its work, end the script with "wait"; ` +
+	`if they need no lock, like a shared connection of ssh, pass --leave-background or start them with "setsid"`
+
 // MaxLocks is the number of locks under which one command can run.
 const MaxLocks = 64
 
@@ -71,9 +75,11 @@ type Config struct {
 	StopTimeout time.Duration
 	// StopSignal is [machine.Terms].StopSignal. It is zero, or one of [StopSignals].
 	StopSignal syscall.Signal
-	// IsServer makes the processes that remain in the group of a command that has succeeded end with
-	// it. They otherwise keep the lock until they exit.
+	// IsServer makes the background work of a command end with it. That work otherwise keeps the lock
+	// after a success, and has a few seconds to finish after a failure.
 	IsServer bool
+	// LeavesBackground makes all background processes count as daemons, so that none keeps the lock.
+	LeavesBackground bool
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
 	// no limit.
 	Limit time.Duration
@@ -102,8 +108,16 @@ type Config struct {
 	nesting nesting
 }
 
+// maxLinger is how long a process that logs the output of a failed command has to finish.
+const maxLinger = 5 * time.Second
+
 func (c *Config) terms() machine.Terms {
+	linger := min(maxLinger, c.StopTimeout)
+	if c.IsServer || runtime.GOOS == "windows" { // The next leader waits, or a success looks like a failure.
+		linger = 0
+	}
 	return machine.Terms{
+		Linger:      linger,
 		Grace:       c.Grace,
 		StopTimeout: c.StopTimeout,
 		StopSignal:  c.StopSignal,
@@ -117,9 +131,9 @@ type Result struct {
 	// Status is the exit status as a shell would report it. It is 128 plus the signal number if a
 	// signal killed the command, and 126 or 127 if the command could not be executed.
 	Status int
-	// Cause is why the command was terminated. Unless it is machine.NoCause or machine.Leftovers,
-	// none of the command's processes is still running. It is machine.Requested after Lease.Stopping
-	// or SIGABRT, provided that the lease has outlasted the command.
+	// Cause is why the command or its descendants were terminated. Unless it is machine.NoCause, none
+	// of them is still running. It is machine.Requested after Lease.Stopping or SIGABRT, provided that
+	// the lease has outlasted the command.
 	Cause machine.Cause
 	// Aborted is true if this process has received SIGABRT, which systemd sends when the watchdog of
 	// a service expires. The command receives that signal in place of SIGTERM.
@@ -131,8 +145,7 @@ type Result struct {
 	NotStarted bool
 	// Detached is true if the command has left processes that continue without the lock.
 	Detached bool
-	// CutShort is true if the command has succeeded, and the processes that remained in its group were
-	// terminated.
+	// CutShort is true if the command has succeeded, and the processes that it has left were terminated.
 	CutShort bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.

@@ -81,7 +81,7 @@ func (h healthyStop) begin(t testing.TB, o subjectOptions) (s *subject, child in
 			s.reporter(!runs(child)).Fatalf("the suspended job has not connected to its agent: %v", err)
 		}
 	case !h.limit:
-		_ = syscall.Kill(g.ID, syscall.SIGKILL)
+		s.signal(syscall.SIGHUP) // It reaches only the command itself.
 	}
 	s.wantLine("TERM")
 	return s, child, began

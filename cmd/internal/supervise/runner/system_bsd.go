@@ -84,6 +84,9 @@ func visitDescendants(group, root int, visit func(pid int)) (complete bool) {
 	return scanDescendants(group, root, visit)
 }
 
+// isDaemon reports whether a process has left the command's group. Only that group identifies an orphan.
+func isDaemon(p procStat, group Group) bool { return p.pgrp != group.ID }
+
 // hasOrphans reports whether any process of a group remains.
 func hasOrphans(group int, leaderStart uint64) bool {
 	_, running := Processes{}.GroupMember(group, leaderStart)

@@ -60,6 +60,15 @@ func becomeSubreaper() error {
 	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
+// isDaemon reports whether a descendant of the command has left its session. A new process group is no sign
+// of that, because timeout and "set -m" create one for ordinary work.
+func isDaemon(p procStat, group Group) bool { return hasLeftSessionOf(p, group.Guard) }
+
+func hasLeftSessionOf(p procStat, ancestor int) bool {
+	other, err := readStat(ancestor)
+	return err == nil && p.session != other.session
+}
+
 // hasOrphans reports whether any process of a command remains. This process must be a subreaper.
 // It reaps the children that have exited.
 func hasOrphans(int, uint64) bool {

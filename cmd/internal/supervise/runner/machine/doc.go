@@ -33,7 +33,8 @@
 //	any before Killing          Kill, the kill time, or the death of the guard     Killing
 //	any                         the last process has exited after the guard        Done
 //
-// In Exited, the supervisor sends Detach after 0.2 s in which the lease was not InUse.
+// After a failure, SIGTERM waits for Terms.Linger, or until an event that would terminate a running
+// command. In Exited, the supervisor sends Detach after 0.2 s in which the lease was not InUse.
 //
 // The dead man's switch is armed in all states but Detached and Done, and the lock is released
 // only in these two.

@@ -34,7 +34,7 @@ const (
 // The supervisor observes these events itself. The guard also observes the last two.
 const (
 	Report    EventKind = iota + 41 // The guard has reached Event.Status.
-	InUse                           // A nested command or a process of the command's group still uses the lease.
+	InUse                           // A nested command or background work still uses the lease.
 	PeerPause                       // The guard's process is stopped.
 	PeerExit                        // The process of the other state machine has exited.
 	Empty                           // All processes of the command have exited.

@@ -20,6 +20,7 @@ type Guard struct {
 	terms       Terms
 	status      Status
 	interrupted bool          // A signal has asked the command to stop.
+	lingers     bool          // The command has failed, and its descendants have had no SIGTERM.
 	spared      bool          // Only the command itself has been terminated so far.
 	terminateAt time.Duration // When the next SIGTERM is due.
 	killAt      time.Duration // When the timeout of the termination ends.
@@ -50,6 +51,7 @@ func (g *Guard) Step(now time.Duration, events ...Event) (actions []Action, next
 		g.handle(now, e)
 	}
 	g.expire(now)
+	g.noteCutShort(now, before.State)
 	actions = g.arm(now)
 	start := g.status.State == Running && !g.status.Started
 	if start {
@@ -107,7 +109,7 @@ func (g *Guard) onSignal(now time.Duration, e Event) {
 	g.interrupted = true
 	aborted := e.Kind == Signal && e.Signal == syscall.SIGABRT
 	switch {
-	case g.status.State == Exited:
+	case g.status.State == Exited, g.lingers:
 		g.terminate(Leftovers, now+Spread, g.terms.StopTimeout)
 	case aborted && g.status.State < Terminating:
 		g.terminate(Requested, now+Spread, g.terms.StopTimeout)
@@ -121,15 +123,19 @@ func (g *Guard) onExit(now time.Duration, exit Status) {
 	g.status.Ending = exit.Ending
 	g.status.Code = exit.Code
 	g.status.State = max(g.status.State, Exited)
-	if g.status.State == Terminating {
+	switch {
+	case g.status.State == Terminating:
 		g.terminateAt = min(g.terminateAt, now+Spread)
-	} else if g.interrupted || exit.Ending == BySignal || exit.Code != 0 {
+	case g.interrupted:
 		g.terminate(Leftovers, now+Spread, g.terms.StopTimeout)
+	case exit.Ending == BySignal || exit.Code != 0:
+		g.terminate(Leftovers, now+max(Spread, g.terms.Linger), g.terms.StopTimeout)
+		g.lingers = g.status.State == Terminating
 	}
 }
 
 // terminate schedules SIGTERM, and SIGKILL after a timeout. If the termination has already begun,
-// it can only bring SIGKILL forward.
+// it can only bring SIGKILL forward, and the end of Terms.Linger.
 func (g *Guard) terminate(cause Cause, at, timeout time.Duration) {
 	g.killAt = min(g.killAt, at+timeout)
 	switch {
@@ -138,6 +144,19 @@ func (g *Guard) terminate(cause Cause, at, timeout time.Duration) {
 	case g.status.State < Terminating:
 		g.status.end(Terminating, cause)
 		g.terminateAt = at
+	case g.lingers:
+		g.terminateAt = min(g.terminateAt, at)
+	}
+}
+
+// noteCutShort records whether descendants are terminated after the command has ended by itself. Those
+// that exit before their SIGTERM is due have finished their work, unless a signal was passed on to them.
+func (g *Guard) noteCutShort(now time.Duration, before State) {
+	state := g.status.State
+	if state == Terminating || state == Killing {
+		isDue := state == Killing || now >= g.terminateAt
+		survivedCommand := g.status.Cause == Leftovers && isDue
+		g.status.CutShort = g.status.CutShort || before == Exited || survivedCommand
 	}
 }
 
@@ -145,7 +164,7 @@ func (g *Guard) terminate(cause Cause, at, timeout time.Duration) {
 // the supervisor checks the lease before it resumes the command.
 func (g *Guard) expire(now time.Duration) {
 	switch {
-	case g.status.State == Suspended, g.status.State >= Terminating, now < g.terminationTime():
+	case g.status.State == Suspended, g.status.State >= Terminating && !g.lingers, now < g.terminationTime():
 	case g.terminationTime() == g.terms.Limit:
 		g.terminate(Overdue, now, g.terms.StopTimeout)
 	default:
@@ -217,6 +236,7 @@ func (g *Guard) signal(now time.Duration, events []Event) (actions []Action) {
 	if now >= min(g.terminateAt, g.restTime()) {
 		g.terminateAt = Never
 		g.spared = false
+		g.lingers = false
 		actions = append(actions, Action{Kind: TerminateRest})
 	}
 	return actions
@@ -240,6 +260,9 @@ func (g *Guard) next(now time.Duration) time.Duration {
 	case Suspended:
 		return now + suspendedInterval
 	case Terminating:
+		if g.lingers {
+			return min(g.terminateAt, g.terminationTime())
+		}
 		return min(g.terminateAt, g.restTime(), g.killTime())
 	case Killing:
 		return now + killInterval

@@ -11,14 +11,18 @@ type mutant struct{ name, file, old, new, want string }
 
 func mutants() []mutant {
 	return []mutant{
-		{"a trapped signal leaves a worker", "guard.go", "g.interrupted || exit.Ending", "exit.Ending", "a process must end"},
+		{"a trapped signal leaves a worker", "guard.go", "case g.interrupted:", "case false:", "a process must end"},
 		{
 			"the switch is off after the exit", "guard.go", "at := g.terms.killTime()",
 			"at := g.terms.killTime(); if g.status.Ending != NotEnded { at = Never }", "switch is not armed",
 		},
-		{"a late signal leaves a worker", "guard.go", "case g.status.State == Exited:", "case false:", ""},
-		{"a killed command leaves a worker", "guard.go", " || exit.Ending == BySignal", "", ""},
+		{"a late signal leaves a worker", "guard.go", "case g.status.State == Exited, g.lingers:", "case g.lingers:", ""},
+		{"a killed command leaves a worker", "guard.go", "exit.Ending == BySignal || ", "", ""},
 		{"a failed command leaves a worker", "guard.go", " || exit.Code != 0", "", ""},
+		{"a failure cuts the log short", "guard.go", "max(Spread, g.terms.Linger)", "Spread", "comes early"},
+		{"a failed command outlasts the lease", "guard.go", " && !g.lingers", "", ""},
+		{"a failed command delays a stop", "guard.go", "case g.lingers:", "case false:", ""},
+		{"terminated work is a success", "guard.go", "g.noteCutShort(now, before.State)", "", "counts as done"},
 		{"the workers get no SIGTERM", "guard.go", "g.spared = g.terms.StopSignal != 0", "", "SIGTERM is late"},
 		{"the workers get SIGTERM early", "guard.go", "g.killTime() - g.terms.Grace", "0", "workers comes early"},
 		{"the stop signal reaches the workers", "guard.go", "alone = true", "", "stop signal is wrong"},

@@ -11,6 +11,7 @@ const (
 	tick        = Spread
 	grace       = 2 * tick
 	stopTimeout = 6 * tick
+	linger      = 5 * tick // It can outlast a lease that is not renewed.
 	leaseTime   = 8 * tick
 	renewal     = 4 * tick
 	limit       = 2 * tick
@@ -116,6 +117,9 @@ type snapshotOptions struct {
 
 func (x *explorer) newSnapshot(p platform, options snapshotOptions) snapshot {
 	terms := Terms{Grace: grace, StopTimeout: stopTimeout, StopSignal: x.stopSignal, Limit: options.limit, Deadline: leaseTime}
+	if p != windows && x.stopSignal == 0 {
+		terms.Linger = linger
+	}
 	w := snapshot{
 		platform: p, deadline: leaseTime, supervisor: NewSupervisor(terms), forks: options.forks, budget: options.budget,
 		holder: host{life: alive}, parent: host{life: alive}, processes: [3]life{leader: alive},

@@ -15,7 +15,9 @@ type spec struct {
 	interrupted bool  // The command was asked to stop before it exited.
 	mustEnd     bool  // No process may remain at the release.
 	hit         bool  // The guard or the kernel has terminated or killed the command itself.
+	hitWork     bool  // They have done so to any of its processes.
 	terminating bool
+	lingers     bool // The command has failed, and its descendants have had no SIGTERM.
 	spared      bool // The stop signal has reached only the command, and the others have had no SIGTERM.
 	// A process was paused, or events have raced with each other, so the next two times are unknown.
 	delayed     bool
@@ -39,6 +41,8 @@ func (s *spec) expect(cause Cause, terminateAt, killAt time.Duration) {
 	if !s.terminating {
 		s.terminating = true
 		s.terminateAt = terminateAt
+	} else if s.lingers {
+		s.terminateAt = min(s.terminateAt, terminateAt)
 	}
 }
 
@@ -55,7 +59,7 @@ func (s *spec) onTime(w *snapshot) {
 // expire records the termination that the clock requires.
 func (s *spec) expire(w *snapshot) {
 	switch {
-	case s.terminating, s.delayed:
+	case s.terminating && !s.lingers, s.delayed:
 	case w.now >= s.limit:
 		s.expect(Overdue, w.now, w.now+stopTimeout)
 	case w.now >= w.deadline-2*grace:
@@ -75,7 +79,7 @@ func (s *spec) onSignal(w *snapshot, sig syscall.Signal) {
 	}
 	s.interrupted = true
 	switch {
-	case s.exitedAt != Never && !s.terminating:
+	case s.exitedAt != Never && (!s.terminating || s.lingers):
 		s.onStop(w, w.now+Spread)
 	case sig == syscall.SIGABRT:
 		s.onStop(w, Never)
@@ -93,8 +97,12 @@ func (s *spec) onExit(w *snapshot, ending Ending) {
 	switch {
 	case s.terminating:
 		s.terminateAt = min(s.terminateAt, w.now+Spread)
-	case s.interrupted || ending == BySignal || w.code != 0:
+	case s.interrupted:
 		s.expect(Leftovers, w.now+Spread, w.now+Spread+stopTimeout)
+	case ending == BySignal || w.code != 0:
+		at := w.now + max(Spread, w.guard.terms.Linger)
+		s.expect(Leftovers, at, at+stopTimeout)
+		s.lingers = true
 	}
 	s.exitedAt = w.now
 }
@@ -111,6 +119,7 @@ func (s *spec) restAt(w *snapshot) time.Duration {
 func (x *explorer) checkKill(w *snapshot) {
 	s := &w.spec
 	s.hit = s.hit || w.processes[leader] != absent
+	s.hitWork = s.hitWork || !w.isEmpty()
 	due := w.now >= min(s.killAt, w.deadline-grace)
 	x.require(due || s.delayed || w.isEmpty() || !w.executed, "SIGKILL comes early")
 	x.require(s.causes != 0 || s.mustEnd || s.interrupted, "SIGKILL has no reason")
@@ -137,7 +146,8 @@ func (x *explorer) checkGuardAction(w *snapshot, a Action) {
 	case TerminateRest:
 		x.require(s.delayed || w.now >= min(s.terminateAt, s.restAt(w)), "SIGTERM to the workers comes early, or twice")
 		x.require(x.stopSignal != 0 || w.processes[leader] == absent, "SIGTERM misses the group")
-		s.spared = false
+		s.hitWork = s.hitWork || !w.isEmpty()
+		s.spared, s.lingers = false, false
 		s.terminateAt = Never
 	case Send:
 		x.require(a.Event.Status != s.reported && a.Event.Status.State >= Exited, "the guard sends a needless report")
@@ -216,12 +226,13 @@ func (x *explorer) checkRelease(w *snapshot) {
 	x.require(w.processes[leader] == absent && !w.nested, "the lock is released beside a command")
 	x.require(own || s.causes&(1<<result.Cause) != 0, "the result names a cause that has not occurred")
 	x.require(!own || !s.hit, "a terminated command counts as having ended by itself")
+	x.require(!own || !s.hitWork || result.CutShort || result.Code != 0 || result.Ending == BySignal, "terminated work counts as done")
 	x.require(!own || result.Code == w.code, "the exit status is lost")
 	x.require(result.Cause != Requested || !w.lost, "a stop hides the loss of the lease")
 	x.require(result.Started || !w.executed, "a command that has run counts as not started")
 	knows := s.causes&(1<<PeerDied) == 0
 	x.require(!result.Started || w.executed || !knows, "a command that has not run counts as started")
-	finishedFirst := s.exitedAt < w.now && !s.hit && !s.interrupted && !w.stopping && result.Ending == ByItself
+	finishedFirst := s.exitedAt < w.now && !s.hitWork && !s.hit && !s.interrupted && !w.stopping && result.Ending == ByItself
 	x.require(own || !finishedFirst || s.delayed || s.causes&(1<<Overdue|1<<LeaseEnded) != 0, "a successful command counts as terminated")
 }
 

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"math"
 	"syscall"
 	"time"
@@ -24,6 +25,9 @@ type Terms struct {
 	Grace time.Duration
 	// StopTimeout is the time between SIGTERM and SIGKILL while the lease is healthy.
 	StopTimeout time.Duration
+	// Linger is the time between the failure of the command and SIGTERM to its other processes, which may
+	// still be writing its log. Any other reason to terminate them ends that time.
+	Linger time.Duration
 	// StopSignal takes the place of SIGTERM, and goes to the command alone. Its other processes
 	// receive SIGTERM when it exits, or one grace period before SIGKILL. Zero means no such signal.
 	StopSignal syscall.Signal
@@ -61,7 +65,7 @@ type Cause uint8
 // These are the causes.
 const (
 	NoCause    Cause = iota // Nothing was terminated.
-	Leftovers               // The command had exited, so only its descendants were terminated.
+	Leftovers               // The command has failed, or a signal has asked it to stop. Its descendants end too.
 	Requested               // The event Stop or SIGABRT has asked for it.
 	Overdue                 // Terms.Limit was reached.
 	LeaseEnded              // The lease was lost, or its deadline was close.
@@ -86,6 +90,8 @@ type Status struct {
 	Started bool // The command may have begun to execute.
 	Ending  Ending
 	Code    uint32 // The exit status as a shell would report it, unless Ending is NotEnded.
+	// CutShort reports that the command has ended by itself, and that its descendants were then terminated.
+	CutShort bool
 }
 
 // move changes the state, provided that it is from.
@@ -96,16 +102,11 @@ func (s *Status) move(from, to State) {
 }
 
 // end advances to Terminating or Killing, unless that state has been reached. It keeps the first
-// cause. After the exit of the command itself, the cause is always Leftovers.
+// cause.
 func (s *Status) end(state State, cause Cause) {
 	if s.State >= state {
 		return
 	}
 	s.State = state
-	if s.Ending != NotEnded {
-		cause = Leftovers
-	}
-	if s.Cause == NoCause {
-		s.Cause = cause
-	}
+	s.Cause = cmp.Or(s.Cause, cause)
 }

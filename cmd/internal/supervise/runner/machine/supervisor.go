@@ -12,6 +12,8 @@ type Supervisor struct {
 	terms    Terms
 	status   Status
 	detachAt time.Duration // When Detach is due, after the command has succeeded.
+
+	stopOrdered bool
 }
 
 // NewSupervisor returns the supervisor of a command whose guard has received the same terms.
@@ -75,7 +77,8 @@ func (s *Supervisor) handle(now time.Duration, e Event) (isOrder bool) {
 	case Start:
 		s.status.move(Waiting, Running)
 	case Stop:
-		isOrder = s.status.State < Terminating
+		isOrder = !s.stopOrdered && s.status.State <= Terminating // The order also ends Terms.Linger.
+		s.stopOrdered = true
 		s.status.State = max(s.status.State, Terminating) // The guard reports the cause.
 	case Kill:
 		s.kill(e.Status.Cause)
@@ -96,6 +99,9 @@ func (s *Supervisor) kill(cause Cause) {
 	if s.status.Cause == Requested && cause == LeaseEnded {
 		s.status.Cause = LeaseEnded
 	}
+	if s.status.State < Killing && s.status.Ending != NotEnded && s.status.Cause <= Leftovers {
+		s.status.CutShort = true
+	}
 	s.status.end(Killing, cause)
 }
 
@@ -110,6 +116,7 @@ func (s *Supervisor) onReport(now time.Duration, reported Status) {
 	}
 	reported.State = max(reported.State, s.status.State)
 	reported.Cause = cmp.Or(s.status.Cause, reported.Cause)
+	reported.CutShort = reported.CutShort || s.status.CutShort
 	s.status = reported
 }
 
