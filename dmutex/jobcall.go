@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -38,6 +39,7 @@ type jobCall struct {
 	try      bool
 	decision *job.Decision
 	progress *async.Notifier[status.Waiting]
+	quorumBy time.Time // from then on, the call fails without a quorum
 
 	deferral string         // the ticket of the latest deferral, or empty
 	delay    status.Waiting // describes that deferral
@@ -51,6 +53,7 @@ func (n *Node) acquireWhenDue(ctx context.Context, m *Mutex, try bool) (*Lease, 
 	if err := cmp.Or(err, m.opts.kind().checkValue(m.name, value.SpaceJob)); err != nil {
 		return nil, err
 	}
+	c.quorumBy = time.Now().Add(c.decision.QuorumWait())
 	c.mutex.opts.Token = true                                             // The record arrives with the token.
 	c.progress = async.NewNotifier(m.opts.OnWaiting, new(sync.WaitGroup)) // The callback may block.
 	defer c.progress.Stop()
@@ -92,7 +95,7 @@ func skippedError(response *wire.BeginResponse, w status.Waiting) error {
 func (c *jobCall) lock() (*Lease, error) {
 	for began := time.Now(); ; {
 		waited := time.Since(began)
-		lease, err := c.node.request(c.Wait, &c.mutex, c.try)
+		lease, err := c.request()
 		refusal, _ := errors.AsType[*Error](err)
 		switch {
 		case refusal == nil:
@@ -104,6 +107,36 @@ func (c *jobCall) lock() (*Lease, error) {
 		}
 		if err := c.resolveBusy(refusal, waited); err != nil {
 			return nil, err
+		}
+	}
+}
+
+// request makes one request for the lock. It gives up if the node has no quorum after the end of the
+// period, because a scheduler reports only a call that has ended (O8).
+func (c *jobCall) request() (*Lease, error) {
+	ctx, giveUp := context.WithCancelCause(c.Wait)
+	defer giveUp(nil)
+	timer := time.AfterFunc(time.Until(c.quorumBy), func() { giveUp(c.awaitOutage(ctx)) })
+	defer timer.Stop()
+	lease, err := c.node.request(ctx, &c.mutex, c.try)
+	if outage, ok := errors.AsType[*Error](context.Cause(ctx)); ok && err != nil && c.Wait.Err() == nil {
+		return nil, outage
+	}
+	return lease, err
+}
+
+// awaitOutage returns the error of the call once the node has no quorum, or nil when ctx has ended. A node
+// that has just started may only be connecting, or awaiting the startup waits of the members.
+func (c *jobCall) awaitOutage(ctx context.Context) error {
+	for {
+		outage := c.node.view().QuorumError()
+		if outage != nil && outage.Code == status.CodeNoQuorum && time.Since(c.node.began) > 2*c.node.ttl.get() {
+			outage.Reason = status.ReasonPeriodEnded
+			outage.Message = fmt.Sprintf("job %q was not run before its period ended: %s", c.mutex.name, outage.Message)
+			return outage
+		}
+		if !async.Sleep(ctx, recordPollTime) {
+			return nil
 		}
 	}
 }

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/x/advice"
+	"github.com/treequorum/dmutex/transport/x/async"
 )
 
 // The record of a job is a value of the job's lock, in a space that Update cannot reach. The
@@ -35,7 +37,7 @@ func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (w
 		l.owner.step(func(loop *loop) { cluster.IsShortOfRoom = loop.core.IsStoreLow() })
 		response, next, err = decision.Decide(old, l.id, l.host, cluster)
 		if response.Run {
-			l.noteAttempt(old)
+			l.mayHaveAttempt.Store(true)
 		}
 		return next, err
 	})
@@ -56,30 +58,44 @@ func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (w
 	return response, nil
 }
 
-// noteAttempt keeps the record that the first attempt under the lease replaces.
-func (l *localLease) noteAttempt(before Value) {
-	l.state.mu.Lock()
-	defer l.state.mu.Unlock()
-	l.beforeAttempt = cmp.Or(l.beforeAttempt, &before)
-}
-
-// discardAttempt implements leaseBackend. If it fails, the attempt counts.
+// discardAttempt implements leaseBackend. If the lease cannot remove the attempt, the node continues in
+// the background.
 func (l *localLease) discardAttempt() {
-	l.state.mu.Lock()
-	before := l.beforeAttempt
-	l.state.mu.Unlock()
-	if before == nil {
+	if !l.mayHaveAttempt.Load() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), job.CleanupTime)
 	defer cancel()
-	_ = l.modify(ctx, value.SpaceJob, func(stored Value) (*Value, error) {
-		undone := job.Undo(stored, l.id, *before)
-		if undone != nil {
-			l.setJobResult("", "the job was not run: its caller has not started it")
-		}
-		return undone, nil
+	l.setJobResult("", "the job was not run: its caller has not started it")
+	if l.undoAttempt(ctx, l.id) != nil && l.owner.discards.tryAcquire() {
+		go l.owner.discardUnderNewLease(l.state.name, l.id)
+	}
+}
+
+// undoAttempt removes the attempt that was recorded under a lease, which may be an earlier one. It writes
+// in any case, because a write of that attempt may have reached only a minority so far.
+func (l *localLease) undoAttempt(ctx context.Context, under ident.Lease) error {
+	return l.modify(ctx, value.SpaceJob, func(stored Value) (*Value, error) {
+		return cmp.Or(job.Undo(stored, under), &stored), nil
 	})
+}
+
+// maxDiscards limits the concurrent calls of discardUnderNewLease. Further attempts count.
+const maxDiscards = 256
+
+// discardUnderNewLease removes an attempt whose lease has ended, or whose record could not be written. It
+// tries for as long as a caller would try to record a result.
+func (n *Node) discardUnderNewLease(name string, under ident.Lease) {
+	defer n.discards.release()
+	ctx, cancel := context.WithTimeout(n.closing, job.ResultPatience)
+	defer cancel()
+	m := n.Mutex(name, WithLabel("removing an attempt that has not started"))
+	undo := func(l *Lease) error { return newProxyLease(l).local.undoAttempt(ctx, under) }
+	for m.write(ctx, value.SpaceJob, undo) != nil {
+		if !async.Sleep(ctx, recordPollTime) {
+			return
+		}
+	}
 }
 
 // recordResult implements leaseBackend.

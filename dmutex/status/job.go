@@ -55,6 +55,9 @@ type Job struct {
 	// Overdue is the end of the period after the one in which the latest run began. It is zero for
 	// the period "ever".
 	Overdue time.Time `json:"overdue,omitzero"`
+	// Warning describes a recent call that was skipped, although its scheduler may have meant to start
+	// the job anew. It is usually empty.
+	Warning string `json:"warning,omitempty"`
 	// Runs are about eight of the latest runs and the last success, most recent first. A list of jobs
 	// has only the latest run of each.
 	Runs []JobRun `json:"runs,omitempty"`

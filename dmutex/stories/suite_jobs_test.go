@@ -348,3 +348,36 @@ func TestRetriesOfAResultEnd(t *testing.T) {
 		})
 	}
 }
+
+// Cron reports a job only when its call has ended.
+func TestJobWithoutAQuorumFailsWhenItsPeriodHasEnded(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		s.Kill("n02")
+		s.Kill("n03")
+		asked := time.Now()
+		end := asked.Truncate(15 * time.Minute).Add(15*time.Minute - 10*time.Second)
+		var wg sync.WaitGroup
+		for period, want := range map[string]time.Duration{"1m": 10 * time.Minute, "15m UTC": end.Sub(asked)} {
+			wg.Go(func() {
+				ran, err := s.own.Mutex(period).DoOnce(s.ctx, dmutex.Schedule{Period: period}, fail)
+				took := time.Since(asked)
+				if ran || !errors.Is(err, dmutex.ErrNoQuorum) || !strings.Contains(err.Error(), "before its period ended") ||
+					took < want || took > want+time.Second {
+					t.Errorf("%s: got %v after %v, want no quorum after %v", period, err, took, want)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+func TestJobWaitsForAHolderBeyondItsPeriod(t *testing.T) {
+	withNodeAndAgent(t, func(t *testing.T, s *suite) {
+		holder, err := s.other.Mutex("job").Lock(s.ctx)
+		s.want(err)
+		time.AfterFunc(11*time.Minute, func() { _ = holder.Unlock() })
+		if waited := s.timeOf(s.own, dmutex.Schedule{Period: "1m"}, fail); waited != 11*time.Minute {
+			t.Errorf("the job has run after %v, want 11 minutes", waited)
+		}
+	})
+}

@@ -85,16 +85,16 @@ func (w *writeTrial) doOnce(ctx context.Context) (runs int, _ error) {
 }
 
 // runJob checks that a job which has not run keeps its attempt. Removing an attempt is a write too,
-// so full disks may prevent that (docs/reference/JOBS.md).
+// which the node repeats every 5 s while it fails.
 func (w *writeTrial) runJob() error {
 	var runs int
 	err := w.duringFault(func(ctx context.Context) (err error) {
 		runs, err = w.doOnce(ctx)
 		return err
 	})
+	time.Sleep(6 * time.Second)
 	later, again := w.doOnce(w.ctx)
-	mayBeSpent := errors.Is(err, dmutex.ErrNoStorage) && runs+later == 0
-	if runs+later != 1 && !mayBeSpent || err == nil && runs == 0 {
+	if runs+later != 1 || err == nil && runs == 0 {
 		w.t.Errorf("the job has run %d times, and then %d times: %v", runs, later, again)
 	}
 	return err

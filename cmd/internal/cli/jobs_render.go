@@ -33,7 +33,7 @@ func jobsText(list wire.JobList, prefix string, now time.Time) string {
 		if !j.OK() {
 			notes.WriteString(line("%s", jobSummary(j)))
 		}
-		notes.WriteString(midnightHint(j))
+		notes.WriteString(hintsOf(j))
 	}
 	return console.Table(rows) + notes.String()
 }
@@ -52,7 +52,7 @@ func jobText(j *status.Job, now time.Time) string {
 		})
 	}
 	return text + line("period: %s; attempts: %d; due: %s", j.Period, j.Attempts, dueCell(j, now)) +
-		midnightHint(j) + "\n" + console.Table(rows)
+		hintsOf(j) + "\n" + console.Table(rows)
 }
 
 // jobSummary describes the state of a job in one sentence.
@@ -97,6 +97,14 @@ func tookCell(run *status.JobRun) string {
 		return "-"
 	}
 	return run.Took.String()
+}
+
+// hintsOf returns the lines about runs that the period of a job may skip.
+func hintsOf(j *status.Job) string {
+	if j.Warning != "" {
+		return line("warning: %s: %s", j.Name, j.Warning)
+	}
+	return midnightHint(j)
 }
 
 // midnightHint returns a line of advice if a daily job was requested within an hour of midnight,

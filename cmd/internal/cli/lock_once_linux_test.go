@@ -150,7 +150,7 @@ func TestInvalidJobFlags(t *testing.T) {
 	}{
 		{[]string{"a", "--once", "0s", "--", "true"}, "divides a day"},
 		{[]string{"a", "--once", "", "--", "true"}, "hourly, daily, weekly, monthly, ever"},
-		{[]string{"a", "--once", "daily Mars/Olympus", "--", "true"}, "cannot load the time zone"},
+		{[]string{"a", "--once", "daily Mars/Olympus", "--", "true"}, "is no known time zone"},
 		{[]string{"a", "--once", "daily", "--attempts", "-1", "--", "true"}, "use 1"},
 		{[]string{"a", "--once", "daily", "--attempts", "0", "--", "true"}, "use 1"},
 		{[]string{"a", "--attempts", "1", "--", "true"}, "add --once"},

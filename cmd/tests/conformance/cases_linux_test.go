@@ -116,6 +116,10 @@ var cases = []faultCase{
 		r.expectRuns(0)
 	}},
 	{7, "a job that waits", 1, waitingJob},
+	{7, "a job whose period ends without a quorum", 2, func(r *trial) {
+		r.inject("acquire", r.reply(503, `{"code":"no_quorum","reason":"period_ended","message":"the period is over"}`), r.pass)
+		r.expectError("job", "the period is over")
+	}},
 	{8, "the members' TTL, and a shorter one", 1, ownTTL},
 	{8, "one call for several leases", 1, sharedRenewal},
 	{8, "a late renewal of several leases", 1, func(r *trial) {

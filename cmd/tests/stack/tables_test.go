@@ -124,6 +124,7 @@ func unreachedBounds() map[string]string {
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets access.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
 		"It takes many busy clients, so tests in package node fill it.": "node.maxWatchers node.maxRequestsPerLock",
+		"Each entry needs a job that has failed to remove its attempt.": "dmutex.maxDiscards",
 		"It holds only messages for the log.":                           "dmutex.maxFirstEvents diagnose.maxNotices",
 	}
 }

@@ -81,3 +81,49 @@ func (d *Decision) checkScheduler(last storedRun) (warning string, _ error) {
 	}
 	return "", nil
 }
+
+// missedTick is a skipped call that has looked like a tick of a scheduler in another time zone.
+type missedTick struct {
+	Asked int64  `json:"a"`
+	Zone  string `json:"z"`
+}
+
+// describe explains the call, given the text of the job's period.
+func (m missedTick) describe(text string) string {
+	schedule, _ := period.Split(text)
+	return fmt.Sprintf("the call at %s was skipped, although it and the run before it look like two ticks in the "+
+		"time zone %s: name the zone that your scheduler follows, as in --once '%s %[2]s'",
+		time.UnixMilli(m.Asked).UTC().Format(time.RFC3339), m.Zone, schedule)
+}
+
+// guessScheduler returns a warning if the scheduler may have started the job anew, by a time zone of its
+// own (O2). That is no error, because a caller that polls can look the same. The record keeps the first such
+// call after a run, so guessScheduler may also return a value to write.
+func (d *Decision) guessScheduler(
+	record *jobRecord, stored status.Value, last storedRun,
+) (warning string, next *status.Value) {
+	if !d.request.AssumesZone() || d.joined || last.began().After(d.request.Asked) {
+		return "", nil
+	}
+	var starts []time.Time
+	for _, run := range record.Runs {
+		starts = append(starts, run.asked())
+	}
+	missed := missedTick{d.request.Asked.UnixMilli(), d.period.GuessZone(last.asked(), d.request.Asked, starts)}
+	if missed.Zone == "" {
+		return "", nil
+	}
+	if record.Missed.Asked < last.Asked {
+		record.Missed = missed
+		next = &status.Value{Data: record.encode(), Expires: stored.Expires}
+	}
+	return missed.describe(d.request.Period), next
+}
+
+// ageMissedTick forgets a missed tick when the period has been corrected, or the runs around it are gone.
+func (d *Decision) ageMissedTick(record *jobRecord) {
+	isListed := len(record.Runs) > 0 && record.Runs[len(record.Runs)-1].Asked < record.Missed.Asked
+	if !isListed || !d.request.AssumesZone() || record.Period != d.request.Period {
+		record.Missed = missedTick{}
+	}
+}

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/period"
 	"github.com/treequorum/dmutex/dmutex/x/wallclock"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // history plays the calls of one job, each of whose runs succeeds.
@@ -170,6 +172,69 @@ func TestRegularJobStaysListedForAYear(t *testing.T) {
 		UpdateOverdue(&job, h.stored.Expires.Add(-time.Second))
 		if got := h.stored.Expires.Sub(job.Overdue); got != time.Duration(tt.days)*24*time.Hour || job.State != status.JobOverdue {
 			t.Errorf("%+v: the job is %s for %v", tt, job.State, got)
+		}
+	}
+}
+
+// A scheduler such as node-cron has a zone of its own, which the environment does not show.
+func TestUnknownZoneOfASchedulerSkipsNothingInSilence(t *testing.T) {
+	lines := [][2]string{{"30 9,17 * * *"}, {"0 10-14/2 * * 1-5"}, {"*/20 8-9 * * *"}, {"0 3 * * 1,2"}, {"30 18 * * *", "daily"}}
+	zones := []string{"America/Chicago", "America/Toronto", "Europe/Paris", "Asia/Colombo", "Australia/Melbourne", "Asia/Jerusalem"}
+	skips := 0
+	for _, line := range lines {
+		schedule := cmp.Or(line[1], line[0])
+		for _, zone := range zones {
+			h := new(history)
+			for _, at := range ticks(t, line[0]+" "+zone, testsize.Of(15, 366)) {
+				response, err := h.call(t, schedule+" UTC", at, "UTC")
+				listed := Read("job", h.stored.Data, at).Job.Warning
+				isExplained := strings.Contains(response.Warning, "--once '"+schedule+" ") && listed != ""
+				if err != nil || !response.Run && !isExplained {
+					t.Fatalf("%q by %s, at %v: got %+v and %v, and the job's warning %q", line, zone, at, response, err, listed)
+				}
+				if !response.Run {
+					skips++
+				}
+			}
+		}
+	}
+	if skips == 0 {
+		t.Error("no call was skipped")
+	}
+}
+
+func TestSuggestedPeriodEndsTheSkipsAndTheWarning(t *testing.T) {
+	const schedule = "0 10,14 * * *"
+	h, text, zones := new(history), schedule+" UTC", []string{"UTC"}
+	skips := 0
+	for _, at := range ticks(t, schedule+" America/Chicago", 60) {
+		if response, _ := h.call(t, text, at, zones...); !response.Run {
+			skips++
+			_, line, _ := strings.Cut(response.Warning, "--once '")
+			text, zones = strings.TrimSuffix(line, "'"), nil
+		}
+	}
+	if job := Read("job", h.stored.Data, time.Time{}).Job; skips != 1 || text != schedule+" America/Chicago" || job.Warning != "" {
+		t.Errorf("after %d skips, the period is %q, and the job warns: %q", skips, text, job.Warning)
+	}
+}
+
+// The caller asks each hour for a year. It never fails, runs once in each period, and is silent if it names its zone.
+func TestCallerThatPollsIsOnlyWarned(t *testing.T) {
+	for schedule, runs := range map[string]int{"daily": 365, "0 9,17 * * *": 730, "weekly": 52} {
+		for _, zones := range [][]string{{"Europe/Berlin"}, nil} {
+			h, warnings := new(history), 0
+			for _, at := range ticks(t, "hourly UTC", testsize.Of(8, 365)) {
+				response, err := h.call(t, schedule+" Europe/Berlin", at, zones...)
+				if err != nil || response.Warning != "" && zones == nil {
+					t.Fatalf("%q at %v: got %+v and %v", schedule, at, response, err)
+				}
+				warnings += min(1, len(response.Warning))
+			}
+			if want := runs * testsize.Of(8, 365) / 365; len(h.runs) < want || len(h.runs) > want+2 {
+				t.Errorf("%q: %d runs, want %d", schedule, len(h.runs), want)
+			}
+			t.Logf("%q with the zones %v: %d warnings", schedule, zones, warnings)
 		}
 	}
 }

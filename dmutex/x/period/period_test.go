@@ -22,7 +22,7 @@ func mustParse(t *testing.T, text string) Period {
 
 func TestParseRefusesWithTheAcceptedForms(t *testing.T) {
 	for _, text := range []string{
-		"", "nightly", "Daily", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "@reboot", "CRON_TZ= daily", "CRON_TZ=UTC daily UTC",
+		"", "nightly", "7h", "48h", "168h", "744h", "2d", "0", "0s", "-1h", "500ms", "1.5s", "@reboot", "CRON_TZ= daily", "CRON_TZ=UTC daily UTC",
 		"0 3 * *", "60 3 * * *", "0 3 * * 8", "*/0 * * * *", "0-60/70 * * * *", "*/70/2 * * * *", "0 3 L * *", "H 3 * * *", ", 3 * * *", "TZ=UTC 0 3 * *",
 		"0 25-1 * * *", "0 3 5-0 * *", "0 3 30 2 *", "0 3 31 4,6 *", "0 3 * * * Mars/Olympus", "0 3 * * * UTC UTC",
 		"daily Local", "daily Mars/Olympus", "daily ../../etc/passwd", "daily UTC UTC", strings.Repeat("0", MaxBytes) + "1h",

@@ -3,6 +3,7 @@ package period
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 // be loaded. Package time silently uses UTC in that case.
 func Qualify(text string) (Period, string, error) {
 	p, err := Parse(text)
+	text = Normalize(text)
 	if err != nil || p.zone != nil || p.ticks == nil {
 		return p, text, err
 	}
@@ -78,20 +80,25 @@ func NamesZone(text string) bool {
 	return zone != ""
 }
 
-// AreTwoTicks reports whether two times look like two starts by a scheduler that follows p. They lie
-// in different periods, and either both near their ticks, or equally long after them.
-func (p Period) AreTwoTicks(earlier, later time.Time) bool {
-	const maxDelay, maxJitter = 15 * time.Minute, 30 * time.Second
-	first, end := p.Bounds(earlier)
-	second, _ := p.Bounds(later)
-	a := readingOf(p.In(earlier)).Sub(readingOf(first))
-	b := readingOf(p.In(later)).Sub(readingOf(second))
-	nearTicks := max(a, b) < min(maxDelay, p.span/2)
-	equallyLate := (a - b).Abs() < min(maxJitter, p.span/4)
-	isLater := !p.IsEver() && !later.Before(end)
-	isScheduled := nearTicks || equallyLate
-	return isLater && isScheduled
+// spellZone returns the name of a time zone with the right case of its letters, or else name itself.
+func spellZone(name string) string {
+	if loadZone(name) != nil {
+		return name
+	}
+	title := firstLetter.ReplaceAllStringFunc(strings.ToLower(name), strings.ToUpper)
+	area, _, _ := strings.Cut(title, "/")
+	upper := strings.ToUpper(name)
+	// The examples are America/New_York, UTC, US/Eastern and Etc/UTC.
+	for _, spelling := range []string{title, upper, strings.ToUpper(area) + title[len(area):], "Etc" + upper[min(3, len(upper)):]} {
+		if strings.EqualFold(spelling, name) && loadZone(spelling) != nil {
+			return spelling
+		}
+	}
+	return name
 }
+
+// firstLetter matches the first letter of each word in the name of a time zone.
+var firstLetter = regexp.MustCompile(`(^|[/_-])[a-z]`)
 
 // loadZone returns the time zone with an IANA name, or nil.
 func loadZone(name string) *time.Location {

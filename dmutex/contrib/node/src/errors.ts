@@ -21,5 +21,5 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
 /** @internal Reports whether a later call, or one at another agent, may succeed. */
 export function isTemporary(error: unknown): boolean {
   const ofAgent = ["closed", "config_mismatch", "internal", "no_quorum", "overloaded"];
-  return hasCode(error, "no_agent", "tls", "too_slow", ...ofAgent);
+  return hasCode(error, "no_agent", "tls", "too_slow", ...ofAgent) && (error as LockError).reason !== "period_ended";
 }

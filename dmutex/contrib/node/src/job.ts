@@ -27,6 +27,7 @@ export function jobField(period: string, { attempts, retryDelay }: JobOptions): 
   const own = named ?? zoneOf(Temporal.Now.timeZoneId);
   if (!hasZone && own && words[0] !== "ever") words.push(own);
   const others = [zoneOf(() => process.env.CRON_TZ), machine].filter((zone) => zone && !words.includes(zone));
+  if (!hasZone && own && others.length === 0) others.push(own); // This tells the agent that the zone is only assumed.
   const job = {
     period: words.join(" "), attempts, asked: wallClock(), id: randomUUID(),
     retry_delay_ms: retryDelay && Math.ceil(Math.min(retryDelay, 3_600_000)),

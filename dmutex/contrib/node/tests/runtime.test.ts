@@ -120,6 +120,21 @@ test("a job has the time zone of its process", async () => {
   assert.match((await agent.command("jobs", "zoned", "--json")).stdout, /daily Asia\/Kolkata/);
 });
 
+test("a job warns of a scheduler in another time zone, unless it names a zone", async () => {
+  for (const zone of ["", " UTC"]) {
+    const job = script(`import { once } from "dmutex";
+      const first = Temporal.Now.zonedDateTimeISO("Asia/Tokyo").round({ smallestUnit: "minute", roundingIncrement: 2 });
+      const period = \`\${first.minute},\${first.minute + 1} \${first.hour} * * *${zone}\`;
+      for (const tick of [first, first.add({ minutes: 1 })]) {
+        Temporal.Now.zonedDateTimeISO = () => tick.withTimeZone("UTC");
+        await once("ticks${zone}", period, () => {});
+      }`, { ...env, TZ: "UTC" });
+    const { status, errors } = await job.ended;
+    assert.equal(status, 0, errors);
+    assert.equal(errors.includes("* * * Asia/Tokyo'"), zone === "", errors);
+  }
+});
+
 test("a flood waits in the process, and shares its renewals", async () => {
   const sockets = new Set();
   let [most, renewals] = [0, 0];

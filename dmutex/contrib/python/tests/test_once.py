@@ -4,6 +4,7 @@ import json
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from conftest import free_address, is_free, until
@@ -48,6 +49,20 @@ def test_once_names_the_time_zone(name, python, program, monkeypatch, period, st
     assert python(f"dmutex.once(name, {period!r}, id)").wait() == 0
     jobs = json.loads(subprocess.check_output([program, "jobs", "--json"]))["jobs"]
     assert [j["period"] for j in jobs if j["name"] == name] == [stored]
+
+
+@pytest.mark.parametrize("zone", ["", " UTC"], ids=["assumed", "named"])
+def test_once_warns_of_a_scheduler_in_another_zone(name, monkeypatch, caplog, zone):
+    monkeypatch.setattr(dmutex._client, "_with_zone", lambda period: period if zone else period + " UTC")
+    monkeypatch.setattr(dmutex._client, "_scheduler_zones", lambda _: [])
+    first = datetime.now(timezone.utc).replace(second=0)
+    first -= timedelta(minutes=first.minute % 2)
+    schedule = f"{first.minute},{first.minute + 1} {(first.hour + 9) % 24} * * *"  # as in Tokyo
+    for tick in first, first + timedelta(minutes=1):
+        monkeypatch.setattr(dmutex._client, "wall_clock", tick.isoformat)
+        monkeypatch.setattr(dmutex._session, "wall_clock", tick.isoformat)
+        assert dmutex.once(name, schedule + zone, id) == (tick == first)
+    assert (f"'{schedule} Asia/Tokyo'" in caplog.text) == (not zone)
 
 
 def test_once_rejects_an_asynchronous_generator(name):

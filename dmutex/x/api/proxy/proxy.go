@@ -312,7 +312,7 @@ type Ending struct {
 	// expiry.
 	Expired bool
 	// Unstarted reports that the holder has never started its job. The attempt is then removed in the
-	// background, and the lock is released afterwards.
+	// background, and the lock is released afterwards. That also works for a lease that has ended.
 	Unstarted bool
 }
 

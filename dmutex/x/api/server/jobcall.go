@@ -113,6 +113,13 @@ func (l *lease) awaitCaller(ctx context.Context, held proxy.Lease) error {
 	}
 }
 
+// discardLostAttempt removes the attempt of a job that has lost its lease before its start.
+func (s *Server) discardLostAttempt(name, secret string) {
+	if held := s.leases.takeLostJob(name, secret); held != nil {
+		_ = held.End(proxy.Ending{Unstarted: true}) // It fails, because the lease has ended.
+	}
+}
+
 // readJob implements [proxy.Job.Read], with the limits of GET /v1/jobs.
 func (l *lease) readJob(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := withStorageTimeout(ctx, inspectTimeout+scanTimeout)

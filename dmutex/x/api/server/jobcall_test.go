@@ -148,6 +148,27 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 		"it cannot start": func(c *cluster, j *jobRun) {
 			c.want("200", "x/release", j.want("200", "").with(`"unstarted":true`))
 		},
+		"it cannot start after a restart": func(c *cluster, j *jobRun) {
+			lease := j.want("200", "")
+			c.restart()
+			c.want("200", "x/release", lease.with(`"unstarted":true`))
+		},
+		"it cannot start after its lease has expired": func(c *cluster, j *jobRun) {
+			lease := j.want("200", "")
+			synctest.Sleep(2 * testTTL)
+			c.call(c.t.Context(), "x/release", strings.Replace(lease.with(`"unstarted":true`), secretSeparator, secretSeparator+"0", 1))
+			synctest.Sleep(time.Second)
+			c.wantRuns(1, "after a release with the secret of another lease")
+			c.call(c.t.Context(), "x/release", lease.with(`"unstarted":true`))
+		},
+		"it cannot start, and another holder has the lock": func(c *cluster, j *jobRun) {
+			lease := j.want("200", "")
+			synctest.Sleep(2 * testTTL)
+			holder := c.hold("n02", "x")
+			c.call(c.t.Context(), "x/release", lease.with(`"unstarted":true`))
+			synctest.Sleep(time.Minute)
+			_ = holder.Unlock()
+		},
 		"it gives up": func(c *cluster, j *jobRun) {
 			c.want("200", "x/release", j.want("200", "").with(`"unstarted":true,"gave_up":true`))
 		},

@@ -314,6 +314,9 @@ func (l *lease) sync() {
 		l.suspended = true
 		l.end(errClosing())
 	case cause != nil:
+		if !l.reported {
+			_ = l.held.End(proxy.Ending{Unstarted: true}) // It fails, because the lease has ended.
+		}
 		l.end(lossOf(cause))
 	}
 }
@@ -368,6 +371,15 @@ func (l *lease) end(response *status.Error) {
 	betweenPolls := l.terms.Polls && l.calls == 0 && isWaitFailure(response)
 	l.server.leases.retire(l, l.reported || response.Reason == status.ReasonReleased || betweenPolls)
 	l.notify()
+}
+
+// summary returns what the table remembers of a lease that has ended. The caller must hold l.mu.
+func (l *lease) summary() *endedLease {
+	ended := &endedLease{response: l.ended}
+	if l.terms.Job && l.reported && !l.suspended && l.ended.Reason != status.ReasonReleased {
+		ended.job, ended.suffix = l.held, l.secretSuffix()
+	}
+	return ended
 }
 
 // isWaitFailure reports whether the response ends a wait for the lock, rather than a lease.

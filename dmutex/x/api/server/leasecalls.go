@@ -325,6 +325,9 @@ func (l *lease) renew(from caller, secret string) error {
 // release serves POST /v1/locks/{name}/release. It also accepts the secret of a request, whose
 // caller may not know yet whether the lock has been acquired.
 func (s *Server) release(_ context.Context, name string, request *wire.ReleaseRequest) (any, error) {
+	if request.Unstarted {
+		defer s.discardLostAttempt(name, request.Secret) // The call may be the first to notice the loss.
+	}
 	l, err := s.leases.withdraw(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err

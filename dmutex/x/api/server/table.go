@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
@@ -28,7 +30,7 @@ type leaseTable struct {
 	mu         sync.Mutex
 	active     map[string]*lease // The leases that wait for a lock or hold one, by the key from ticketOf.
 	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
-	ended      map[string]*status.Error
+	ended      map[string]*endedLease
 	endedOrder []string      // The keys of ended, oldest first.
 	leases     usage         // The active leases.
 	conns      usage         // The connections that are reserved for blocking calls.
@@ -38,6 +40,15 @@ type leaseTable struct {
 	warnedAt   time.Time     // When the log last had the details of a refusal.
 }
 
+// endedLease is what the table remembers of a lease or a request.
+type endedLease struct {
+	response *status.Error // The response to all further calls.
+
+	// These fields are set if a job has lost its lease, because its caller may yet report that it has not started.
+	job    proxy.Lease
+	suffix string // See lease.secretSuffix.
+}
+
 func newLeaseTable(limits func() limits, log logrus.FieldLogger, problems problem.Reporter) *leaseTable {
 	return &leaseTable{
 		limits:    limits,
@@ -45,7 +56,7 @@ func newLeaseTable(limits func() limits, log logrus.FieldLogger, problems proble
 		problems:  problems,
 		active:    map[string]*lease{},
 		exclusive: map[string]*lease{},
-		ended:     map[string]*status.Error{},
+		ended:     map[string]*endedLease{},
 		empty:     make(chan struct{}),
 	}
 }
@@ -57,8 +68,8 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 	if l := t.active[ticket]; l != nil {
 		return l, nil
 	}
-	if err := t.ended[ticket]; err != nil {
-		return nil, err
+	if ended := t.ended[ticket]; ended != nil {
+		return nil, ended.response
 	}
 	if t.closed { // The lease may have been saved for the next agent, and have been forgotten here.
 		return nil, errClosing()
@@ -78,7 +89,7 @@ func (t *leaseTable) has(ticket string) bool {
 func (t *leaseTable) withdraw(ticket string) (*lease, error) {
 	t.mu.Lock()
 	if !t.closed && t.active[ticket] == nil && t.ended[ticket] == nil {
-		t.remember(ticket, errUnknownLease())
+		t.remember(ticket, &endedLease{response: errUnknownLease()})
 	}
 	t.mu.Unlock()
 	return t.find(ticket)
@@ -96,7 +107,7 @@ func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	case from.retired:
 		return nil, errUnauthorized()
 	case t.ended[l.ticket] != nil:
-		response := t.ended[l.ticket]
+		response := t.ended[l.ticket].response
 		if isWaitFailure(response) {
 			delete(t.ended, l.ticket)
 		}
@@ -169,13 +180,27 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 		close(t.empty)
 	}
 	if remember {
-		t.remember(l.ticket, l.ended)
+		t.remember(l.ticket, l.summary())
 	}
 }
 
-// remember stores the response to all further calls with a ticket. The caller must hold t.mu.
-func (t *leaseTable) remember(ticket string, response *status.Error) {
-	t.ended[ticket] = response
+// takeLostJob returns the lease that a job with this secret has lost, or nil. It does so only once.
+func (t *leaseTable) takeLostJob(name, secret string) (job proxy.Lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ended := t.ended[ticketOf(name, secret)]
+	if ended == nil {
+		return nil
+	}
+	if !namesLease(secret) || strings.HasSuffix(secret, ended.suffix) {
+		job, ended.job = ended.job, nil
+	}
+	return job
+}
+
+// remember stores what further calls with a ticket need. The caller must hold t.mu.
+func (t *leaseTable) remember(ticket string, ended *endedLease) {
+	t.ended[ticket] = ended
 	t.endedOrder = append(t.endedOrder, ticket)
 	if len(t.endedOrder) > maxEnded {
 		delete(t.ended, t.endedOrder[0])

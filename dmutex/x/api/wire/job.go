@@ -31,8 +31,9 @@ type JobRequest struct {
 	// Period is the period in which the job runs once. See package period. If it names no time zone,
 	// that of Asked applies.
 	Period string `json:"period"`
-	// SchedulerZones are the other time zones in which the caller's scheduler may have read the
-	// schedule. The call fails instead of skipping a job that such a scheduler has started anew.
+	// SchedulerZones are the time zones in which the caller's environment may make its scheduler read the
+	// schedule. The call fails instead of skipping a job that such a scheduler has started anew. A caller
+	// that has added its local zone to Period lists at least that one.
 	SchedulerZones []string `json:"scheduler_zones,omitempty"`
 	// ZoneIsChosen reports that a person has chosen the time zone of Period. The call then only warns.
 	ZoneIsChosen bool `json:"zone_is_chosen,omitempty"`
@@ -73,7 +74,16 @@ func (r *JobRequest) SetPeriod(text string) (p period.Period, err error) {
 	p, r.Period, err = period.Qualify(text)
 	r.SchedulerZones = period.SchedulerZones(r.Period)
 	r.ZoneIsChosen = len(r.SchedulerZones) > 0 && period.NamesZone(text)
+	if _, local := period.Split(r.Period); len(r.SchedulerZones) == 0 && local != "" && !period.NamesZone(text) {
+		r.SchedulerZones = []string{local}
+	}
 	return p, err
+}
+
+// AssumesZone reports whether the job's user has named no time zone.
+func (r *JobRequest) AssumesZone() bool {
+	wasAdded := len(r.SchedulerZones) > 0 && !r.ZoneIsChosen
+	return wasAdded || !period.NamesZone(r.Period)
 }
 
 // MaxSchedulerZones limits [JobRequest.SchedulerZones].

@@ -201,6 +201,8 @@ class Agents:
                     return await use(agent, len(agents) > 1)
                 except UnavailableError as error:
                     task.raise_if_canceled()
+                    if error._is_final:
+                        raise
                     self._failed_at[agent] = now()
                     errors.append(error)
             if not errors:
@@ -399,6 +401,7 @@ def error_of(response: dict[str, Any]) -> LockError:
         return LockTimeoutError(message, code)
     error = (UnavailableError if code in TEMPORARY_CODES else LockError)(message, code)
     error._warning = response.get("warning", "")
+    error._is_final = response.get("reason") == "period_ended"
     return error
 
 

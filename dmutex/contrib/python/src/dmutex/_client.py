@@ -107,9 +107,10 @@ class Client:
         again. After another call's failure, it first waits for retry_delay seconds without the
         lock, and each further failure doubles that. 0 retries at once. timeout and ttl are as in
         lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
-        while no agent responds. With a timeout of 0, it also returns False while another caller is
-        running the job for this period, although that run may still fail. The period "ever" is an
-        exception: the call raises LockTimeoutError.
+        while no agent responds. Without a quorum, it raises UnavailableError when its period has
+        ended, but not within its first 10 minutes. With a timeout of 0, it also returns False while
+        another caller is running the job for this period, although that run may still fail. The
+        period "ever" is an exception: the call raises LockTimeoutError.
         """
         if inspect.iscoroutinefunction(job) or not callable(job):
             raise TypeError("the job must be a plain function that takes the lease")
@@ -122,7 +123,9 @@ class Client:
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
             "id": secrets.token_hex(16),
         }
-        if zones := _scheduler_zones(request["period"]):
+        # Listing the added zone tells the agent that it is only assumed.
+        added = request["period"].split()[len(period.split()):]
+        if zones := _scheduler_zones(request["period"]) or added:
             request.update(scheduler_zones=zones, zone_is_chosen=len(period.split()) not in (1, 5))
         give_up_at = now() + min(seconds(timeout), MAX_JOB_WAIT)
         while True:

@@ -8,6 +8,7 @@ class LockError(RuntimeError):
     """
 
     _warning = ""  # What the agent has said about a job that it has skipped.
+    _is_final = False  # The period of a job has ended, so its call must not be repeated.
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
