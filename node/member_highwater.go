@@ -23,6 +23,7 @@ type highWater struct {
 	ceiling uint64 // The ceiling that is written, or that is about to be written.
 
 	awaitsTime bool // The marks stem from a directory that may be a snapshot (R41).
+	knowsTime  bool // The members' time has raised them since.
 
 	recent    map[string]acceptedToken // The latest token of each lock since the last eviction.
 	older     map[string]acceptedToken // The previous generation of recent, which is evicted next.
@@ -102,16 +103,18 @@ func (env *environment) mayBeSnapshot() bool {
 	return env.disk.present && env.latest().Committed() && !env.cfg.Standalone
 }
 
-// raiseToAgreedTime makes the tokens rise even after a restored snapshot, because they do not run ahead
-// of the members' wall clocks (R41, R66). It counts from the end of the startup wait instead of waiting
-// for that end, so that all members have written their ceilings by then.
+// raiseToAgreedTime makes the tokens rise even after a restored snapshot, because early proposals do not
+// run ahead of the members' wall clocks (R41, R66). It counts from the end of the startup wait instead of
+// waiting for that end, so that all members have written their ceilings by then. It repeats that during
+// the wait, because the first clocks to answer may be the slow ones.
 func (mb *member) raiseToAgreedTime() {
 	hw := &mb.highWater
-	if !hw.awaitsTime {
+	isDone := hw.knowsTime && !mb.starting
+	if !hw.awaitsTime || isDone {
 		return
 	}
 	if wall, agree := mb.env.agreedWallClock(); agree {
-		hw.awaitsTime = false
+		hw.knowsTime = true
 		hw.raise(uint64(Duration(wall)/Microsecond + max(0, mb.startup.at.Sub(mb.env.now))/Microsecond))
 		hw.reserve(hw.highest)
 	}

@@ -26,6 +26,7 @@ func TestR41_OnlyClocksThatAgreeRaiseTheMarkAfterACrash(t *testing.T) {
 		"a majority is heard":   {map[string]Duration{"a": 0, "c": 0}, true},
 		"a minority is ahead":   {map[string]Duration{"a": year, "c": year, "d": 0, "e": 0}, true},
 		"a minority is behind":  {map[string]Duration{"a": -year, "c": -day, "d": 0, "e": 0}, true},
+		"the first is slow":     {map[string]Duration{"a": -500 * Second, "c": 0, "d": 0, "e": 0}, true},
 		"a minority is heard":   {map[string]Duration{"a": 0}, false},
 		"no majority agrees":    {map[string]Duration{"a": 0, "c": day, "d": 2 * day, "e": year}, false},
 		"the heard ones differ": {map[string]Duration{"a": 0, "c": -day}, false},

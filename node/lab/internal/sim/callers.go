@@ -145,6 +145,7 @@ func (s *callers) begin(c *call) {
 	s.ask(c, node.CallOptions{
 		Try:        chance(s.rand, opt.Try),
 		LongHold:   chance(s.rand, opt.Spread),
+		Patient:    s.opt.Seed%2 == 0,
 		ReportWait: chance(s.rand, 0.1),
 		Label:      "x",
 		Shared:     c.shared,

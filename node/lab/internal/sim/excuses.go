@@ -195,7 +195,7 @@ func safetyRestraints() []Exception {
 	}, {
 		guarantees, "snapshots",
 		"A state directory is rolled back only in runs without values, partitions, wrong wall clocks or changes " +
-			"of the members. Every copy of a directory is detected.",
+			"of the members, and with small reserves of tokens. Every copy of a directory is detected.",
 		"A member cannot detect that its disk was restored from a snapshot or cloned with its virtual machine.",
 	}, {
 		guarantees, "standalone state",
