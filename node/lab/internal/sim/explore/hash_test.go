@@ -256,7 +256,7 @@ func hashRules() map[string]visit {
 		"informed.until":            ahead,
 		// Packages membership and value keep their instants as plain numbers.
 		"Machine.greetedAt": ahead, "Machine.foundAfter": ahead, "Machine.retryAfter": ahead, "proposer.next": ahead,
-		"contact.since": ahead, "contact.at": ahead, "removal.at": ahead, "round.began": ahead, "round.sent": ahead,
+		"contact.since": ahead, "contact.at": ahead, "removal.at": ahead, "round.began": ahead,
 		"Machine.cfg": peersOf,
 	}
 	skip := func(fields ...string) {
@@ -269,6 +269,8 @@ func hashRules() map[string]visit {
 	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed")
 	// This field matters only for the expiry of values, and no cluster has a value.
 	skip("peer.wallAt")
+	// These fields only time the repetitions of the rounds of values.
+	skip("Machine.beginnings", "round.repeated")
 	// These fields matter only for semaphores and watches, and no cluster has either.
 	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Core.observer")
 	// These fields matter only for requests with their own TTLs, and no cluster has one.

@@ -55,6 +55,11 @@ func TestSpecificationAgreesWithGo(t *testing.T) {
 			return append(slices.Clone(opening), newStep("Wait", spec.Time(2)), newStep("Answer", reply),
 				newStep("ReclaimVote", spec.Process{}, voted))
 		}
+		if seed%6 == 5 { // In these runs, a member has moved the grant of a rival.
+			rival := spec.Grant{Link: spec.Link{To: 1}, Request: 1, Number: 1}
+			return append(slices.Clone(opening), newStep("Offer", rival), newStep("ClaimLock", spec.Owner{}),
+				newStep("Move", rival, spec.Claim{At: 2}))
+		}
 		return slices.Clone(opening)
 	}
 
