@@ -25,6 +25,19 @@ var moveAttacks = []attack{
 		moveFromWaiter(c)
 		overlapAfterMove(c)
 	}},
+	{"R73: a grant that was sent as not movable stays so", 3, twoHolders, func(c *model) {
+		c.give(x, VoteTree, 1)
+		c.Wait(voteTTL)
+		c.acquire(y, 0, 2)
+		claim := Claim{y, c.now}
+		c.ClaimLock(y)
+		c.release(y)
+		c.give(x, VoteTree, 0)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+		c.Offer(c.evidence[x][1].Grant)
+		c.Move(c.evidence[x][1].Grant, claim)
+		c.acquire(y, 1, 2)
+	}},
 	{"R73: only a holder claims the lock", 3, twoHolders, func(c *model) {
 		holdBeyondOffer(c)
 		c.ClaimLock(y)

@@ -20,6 +20,11 @@ var lockAttacks = []attack{
 		c.acquire(x, 0, 1)
 		c.acquire(y, 1, 2)
 	}},
+	{"a process is born after its predecessor's last reply", 3, twoHolders, func(c *model) {
+		c.acquire(x, 0, 1)
+		c.Start(Process{1, 2}, c.now-ttl)
+		c.acquire(y, 1, 2)
+	}},
 	{"R8: a grant counts only for its own request", 3, twoHolders, func(c *model) {
 		c.give(x, VoteTree, 0, 1)
 		l := c.leaseOn(x, of(0, 1), of(0, 1))

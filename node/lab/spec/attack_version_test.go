@@ -72,6 +72,18 @@ var versionAttacks = []attack{
 		c.deliver(x, 2, 0, 1)
 		commitAfterCrash(c)
 	}},
+	{"the proposal was sent", 3, fallingToken, func(c *model) {
+		for _, m := range []Member{1, 2} {
+			c.Reserve(m, 1)
+			c.Accept(m, Proposal{y, 1, 1})
+		}
+		c.acquire(x, 0, 1)
+		c.commit(x, 2, 0, 1)
+		c.release(x)
+		c.acquire(y, 1, 2)
+		c.propose(y, 1)
+		c.deliver(y, 1, 1, 2)
+	}},
 	{"R41: a ceiling never falls", 3, fallingToken, func(c *model) {
 		c.acquire(x, 0, 1)
 		c.commit(x, 2, 0, 1)
