@@ -26,7 +26,7 @@ jobs:
           - name: tests
             command: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
           - name: slow tests
-            command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow
+            command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow slow-programs slow-nested
           - name: slow tests of the core
             command: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_SEED=$(.ci/seed)" .ci/long slow-core
           - name: nested modules
