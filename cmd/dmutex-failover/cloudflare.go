@@ -38,8 +38,9 @@ type cloudflareClient struct {
 
 func newCloudflareClient() *cloudflareClient {
 	// All requests share one HTTP/2 connection, and only a ping shows that its route is gone.
-	pings := &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime}
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, HTTP2: pings}
+	standard, _ := http.DefaultTransport.(*http.Transport) // Nothing in this program replaces it.
+	transport := standard.Clone()
+	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime}
 	return &cloudflareClient{http: &http.Client{Transport: transport}, slots: make(chan struct{}, maxRequests)}
 }
 
