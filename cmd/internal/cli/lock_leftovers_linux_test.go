@@ -79,9 +79,11 @@ func TestLeftoverCannotWaitForItsOwnLock(t *testing.T) {
 func TestLeftoverGetsTheTerminal(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
-	const script = `'(sleep 0.5; stty sane </dev/tty && echo finished) &'`
-	if got := atTerminal(t, address, "lock a --max-hold 20s -- sh -c", script); !strings.Contains(got, "finished") {
-		t.Errorf("the terminal shows %q", got)
+	for _, launcher := range []string{"", "timeout 1h "} { // timeout begins a new group.
+		script := `'` + launcher + `sh -c "sleep 0.5; stty sane </dev/tty && echo finished" &'`
+		if got := atTerminal(t, address, "lock a --max-hold 20s -- sh -c", script); !strings.Contains(got, "finished") {
+			t.Errorf("%s: the terminal shows %q", script, got)
+		}
 	}
 }
 
@@ -105,4 +107,16 @@ func TestBackgroundThatIsLeftLocksForItself(t *testing.T) {
 	p := launch(t, address, "lock", "a", "--leave-background", "--", "sh", "-c", script, os.Args[0])
 	p.wantLine("again")
 	p.want(exitOK)
+}
+
+func TestLogOfAFailedCommandIsFinished(t *testing.T) {
+	t.Parallel()
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	const script = `exec > >(sleep 1; cat); echo cause; exit 3`
+	p := launch(t, address, "lock", "a", "--", "bash", "-c", script)
+	p.wantLine("cause")
+	p.want(3)
+	hurried := launch(t, address, "lock", "a", "--stop-timeout", "300ms", "--", "bash", "-c", "sleep 1000 & exit 3")
+	hurried.want(3)
+	hurried.wantMessage("its background processes were stopped")
 }

@@ -72,9 +72,9 @@ type endingCase struct {
 
 func drawEndingCase(row tableRow, rng *rand.Rand) endingCase {
 	c := endingCase{tableRow: row, isJob: rng.IntN(3) > 0, signal: pick(rng, syscall.SIGTERM, syscall.SIGHUP)}
-	c.hasWorker = row.left != "nothing" && (!strings.HasPrefix(row.left, "nothing") || rng.IntN(3) > 0)
+	c.hasWorker = !strings.HasPrefix(row.left, "nothing") || strings.Contains(row.left, ", or") && rng.IntN(3) > 0
 	c.isDaemon = row.left == "a daemon" || strings.HasPrefix(row.left, "anything") && rng.IntN(3) == 0
-	c.exits = !strings.HasSuffix(row.how, "not yet") || rng.IntN(3) > 0
+	c.exits = !strings.HasSuffix(row.how, "still running") || row.how != "still running" && rng.IntN(3) > 0
 	launcher, traps, seconds := pick(rng, workLaunchers...), ":", 600
 	switch {
 	case !c.hasWorker:
@@ -85,7 +85,7 @@ func drawEndingCase(row tableRow, rng *rand.Rand) endingCase {
 	if strings.HasSuffix(row.left, "within 5 s") {
 		seconds = 2
 	}
-	if strings.HasSuffix(row.left, "outlives the signal") {
+	if row.left == "anything that outlives the signal" {
 		traps = `trap '' TERM HUP`
 	}
 	end := ": >ready; exit 0"
@@ -105,11 +105,14 @@ func drawEndingCase(row tableRow, rng *rand.Rand) endingCase {
 
 func (c *endingCase) flags() (flags []string) {
 	for flag, applies := range map[string]bool{
-		"--once=ever":        c.isJob,
-		"--leave-background": strings.Contains(c.how, "--leave-background"),
-		"--stop-signal=QUIT": strings.HasPrefix(c.how, "a server"),
-		"--max-hold=3s":      c.who == "`--max-hold`",
-		"--stop-timeout=1s":  strings.HasSuffix(c.left, "outlives the signal"),
+		"--once=ever":                  c.isJob,
+		"--leave-background":           strings.Contains(c.how, "--leave-background"),
+		"--stop-signal=QUIT":           strings.HasPrefix(c.how, "a server"),
+		"--health-cmd=test ! -e ready": c.status == "72",
+		"--health-interval=500ms":      c.status == "72",
+		"--health-start-period=0s":     c.status == "72",
+		"--max-hold=3s":                c.who == "`--max-hold`",
+		"--stop-timeout=1s":            strings.HasSuffix(c.left, "outlives the signal"),
 	} {
 		if applies {
 			flags = append(flags, flag)

@@ -21,6 +21,7 @@ type leftovers struct {
 	exitedAt  time.Duration
 	members   []procStat // The result of the latest search.
 	searchDue time.Duration
+	borrower  int // The group that was last given the terminal. At first, it is the command's.
 	reported  bool
 	stopped   bool // They belong to a server.
 }
@@ -34,7 +35,6 @@ func (s *supervisor) awaitLeftovers() bool {
 	case s.common.cfg.LeavesBackground:
 		return false
 	case waited < machine.Spread: // A daemon may be about to detach itself.
-		return true
 	case !s.hasLeftovers():
 		return false
 	case s.common.cfg.IsServer:
@@ -43,15 +43,14 @@ func (s *supervisor) awaitLeftovers() bool {
 		return true
 	case waited >= patience && !s.leftovers.reported:
 		s.leftovers.reported = true
-		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; %s",
-			describeProcesses(s.leftovers.members), BackgroundAdvice))
+		go s.common.cfg.Warn(fmt.Errorf("the command has exited, but its background processes keep the lock: %s; "+
+			"it is released when they end; %s", describeProcesses(s.leftovers.members), BackgroundAdvice))
 	}
 	s.common.post(machine.Event{Kind: machine.InUse})
 	return true
 }
 
-// hasLeftovers reports whether there is background work. It lends the terminal to the processes of the
-// command's group that have stopped, because only the command's own stops are reported.
+// hasLeftovers reports whether there is background work.
 func (s *supervisor) hasLeftovers() bool {
 	const searchInterval = time.Second
 	l, group := &s.leftovers, s.guard.group
@@ -65,11 +64,23 @@ func (s *supervisor) hasLeftovers() bool {
 	if len(l.members) == 0 { // One search can miss a process whose parent exits meanwhile.
 		l.members = backgroundWork(group)
 	}
-	hasStopped := slices.ContainsFunc(l.members, func(p procStat) bool { return p.state == 'T' && p.pgrp == group.ID })
-	if hasStopped && s.jobControl.terminal.lend(group.ID) {
-		s.guard.signal(unix.SIGCONT)
-	}
+	s.shareTerminal()
 	return len(l.members) > 0
+}
+
+// shareTerminal lends the terminal to the group of a process that has stopped, because only the command's
+// own stops are reported. It takes the terminal back when that group has ended, or another one needs it.
+func (s *supervisor) shareTerminal() {
+	l, terminal := &s.leftovers, s.jobControl.terminal
+	stopped := slices.IndexFunc(l.members, func(p procStat) bool { return p.state == 'T' })
+	isInUse := slices.ContainsFunc(l.members, func(p procStat) bool { return p.pgrp == l.borrower })
+	if stopped >= 0 || !isInUse {
+		terminal.reclaim(l.borrower)
+	}
+	if stopped >= 0 && terminal.lend(l.members[stopped].pgrp) {
+		l.borrower = l.members[stopped].pgrp
+		_ = unix.Kill(-l.borrower, unix.SIGCONT)
+	}
 }
 
 func backgroundWork(group Group) []procStat {

@@ -22,7 +22,7 @@ var ErrNotRegistered = errors.New("the command was not run, because it could not
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
 // BackgroundAdvice says what to do about processes that a command has left behind.
-const BackgroundAdvice = `if they do its work, end the script with "wait"; ` +
+const BackgroundAdvice = `if they do its work, let the script wait for each with "wait PID"; ` +
 	`if they need no lock, like a shared connection of ssh, pass --leave-background or start them with "setsid"`
 
 // MaxLocks is the number of locks under which one command can run.
@@ -113,7 +113,8 @@ const maxLinger = 5 * time.Second
 
 func (c *Config) terms() machine.Terms {
 	linger := min(maxLinger, c.StopTimeout)
-	if c.IsServer || runtime.GOOS == "windows" { // The next leader waits, or a success looks like a failure.
+	// The next leader waits for a server's workers. On Windows, the guard takes every exit for a failure.
+	if c.IsServer || runtime.GOOS == "windows" {
 		linger = 0
 	}
 	return machine.Terms{
@@ -145,7 +146,8 @@ type Result struct {
 	NotStarted bool
 	// Detached is true if the command has left processes that continue without the lock.
 	Detached bool
-	// CutShort is true if the command has succeeded, and the processes that it has left were terminated.
+	// CutShort is true if the command has exited by itself, and the processes that it has left were
+	// terminated.
 	CutShort bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.

@@ -87,7 +87,7 @@ func (s *supervision) conclude() Result {
 	s.result.NotStarted = !status.Started
 	s.result.Detached = status.State == machine.Detached
 	s.result.Cause = status.Cause
-	s.result.CutShort = status.CutShort && status.Ending == machine.ByItself && status.Code == 0
+	s.result.CutShort = status.CutShort && status.Ending == machine.ByItself
 	return s.result
 }
 

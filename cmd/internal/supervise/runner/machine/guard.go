@@ -149,8 +149,8 @@ func (g *Guard) terminate(cause Cause, at, timeout time.Duration) {
 	}
 }
 
-// noteCutShort records whether descendants are terminated after the command has ended by itself. Those
-// that exit before their SIGTERM is due have finished their work, unless a signal was passed on to them.
+// noteCutShort records whether descendants are terminated after the command has ended by itself. That
+// excludes those that exit before their SIGTERM is due, if the command has seen the request to stop.
 func (g *Guard) noteCutShort(now time.Duration, before State) {
 	state := g.status.State
 	if state == Terminating || state == Killing {
