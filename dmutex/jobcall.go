@@ -125,12 +125,13 @@ func (c *jobCall) request() (*Lease, error) {
 	return lease, err
 }
 
-// awaitOutage returns the error of the call once the node has no quorum, or nil when ctx has ended. A node
-// that has just started may only be connecting, or awaiting the startup waits of the members.
+// awaitOutage returns the error of the call once the node has had no quorum for longer than a startup
+// wait. It returns nil when ctx has ended.
 func (c *jobCall) awaitOutage(ctx context.Context) error {
 	for {
-		outage := c.node.view().QuorumError()
-		if outage != nil && outage.Code == status.CodeNoQuorum && time.Since(c.node.began) > 2*c.node.ttl.get() {
+		view := c.node.view()
+		outage := view.QuorumError()
+		if outage != nil && outage.Code == status.CodeNoQuorum && view.Outage > 2*c.node.ttl.get() {
 			outage.Reason = status.ReasonPeriodEnded
 			outage.Message = fmt.Sprintf("job %q was not run before its period ended: %s", c.mutex.name, outage.Message)
 			return outage

@@ -37,11 +37,11 @@ func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (w
 		l.owner.step(func(loop *loop) { cluster.IsShortOfRoom = loop.core.IsStoreLow() })
 		response, next, err = decision.Decide(old, l.id, l.host, cluster)
 		if response.Run {
-			l.mayHaveAttempt.Store(true)
+			l.noteAttempt(response.IsInherited)
 		}
 		return next, err
 	})
-	if err != nil {
+	if err != nil && !response.WritesOnlyAHint {
 		l.setJobResult("", "the job was not run: "+advice.TrimPrefixes(err.Error()))
 		return wire.BeginResponse{}, err
 	}
@@ -58,10 +58,40 @@ func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (w
 	return response, nil
 }
 
+// attemptOrigin says which lease has recorded the attempt that is under a lease now.
+type attemptOrigin uint8
+
+const (
+	noAttempt        attemptOrigin = iota
+	inheritedAttempt               // An earlier lease or process may have recorded one.
+	ownAttempt
+)
+
+func (l *localLease) noteAttempt(isInherited bool) {
+	l.state.mu.Lock()
+	defer l.state.mu.Unlock()
+	if isInherited {
+		l.attempt = max(l.attempt, inheritedAttempt)
+	} else {
+		l.attempt = ownAttempt
+	}
+}
+
+// mayDiscardAttempt reports whether the lease has an attempt that has certainly not started, given that
+// nothing has started under this lease. A caller in this process sends no late copies of its request.
+func (l *localLease) mayDiscardAttempt() bool {
+	l.state.mu.Lock()
+	defer l.state.mu.Unlock()
+	if l.attempt == inheritedAttempt {
+		return !l.proxied || l.ending.ByHolder
+	}
+	return l.attempt == ownAttempt
+}
+
 // discardAttempt implements leaseBackend. If the lease cannot remove the attempt, the node continues in
 // the background.
 func (l *localLease) discardAttempt() {
-	if !l.mayHaveAttempt.Load() {
+	if !l.mayDiscardAttempt() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), job.CleanupTime)

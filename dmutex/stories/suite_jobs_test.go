@@ -375,6 +375,8 @@ func TestJobWaitsForAHolderBeyondItsPeriod(t *testing.T) {
 	withNodeAndAgent(t, func(t *testing.T, s *suite) {
 		holder, err := s.other.Mutex("job").Lock(s.ctx)
 		s.want(err)
+		time.AfterFunc(10*time.Minute, func() { s.Isolate("n01") }) // A short outage does not end the wait.
+		time.AfterFunc(10*time.Minute+20*time.Second, s.Heal)
 		time.AfterFunc(11*time.Minute, func() { _ = holder.Unlock() })
 		if waited := s.timeOf(s.own, dmutex.Schedule{Period: "1m"}, fail); waited != 11*time.Minute {
 			t.Errorf("the job has run after %v, want 11 minutes", waited)

@@ -21,6 +21,8 @@ type View struct {
 	InitAdvice string
 	// Congested is set if load, and not a failure, explains late replies of the members.
 	Congested bool
+	// Outage is how long ago a view has last shown a quorum, or the first view was taken.
+	Outage time.Duration
 
 	// joining is true until a new voter has the values and has settled. Other nodes may need all
 	// voters of the previous configuration until then, so the next one must not be replaced.
@@ -40,6 +42,10 @@ func (m *Monitor) View(core *node.Core, now node.Instant, closing, founding bool
 	v := &View{Core: core.Status(now), monitor: m, closing: closing, wall: m.subject.Wall()}
 	v.clocks, v.clockFailure = wallclock.Read(core, now)
 	v.unreachableFrom, v.unreachableAt = core.UnreachableFrom(now)
+	if v.Core.HasQuorum || m.quorumAt == 0 {
+		m.quorumAt = now
+	}
+	v.Outage = time.Duration(now.Sub(m.quorumAt))
 	settles := m.joining && !v.Core.Settled
 	m.joining = !v.Core.Voter || v.Core.LacksValues || settles
 	v.joining = v.Core.Voter && m.joining

@@ -26,11 +26,15 @@ func (d *Decision) checkZone(record *jobRecord) (warning string) {
 	if !d.hasOtherZone(record) {
 		return ""
 	}
+	advice := `add one time zone to the period of all callers, as in "daily UTC"`
+	if !d.request.AssumesZone() {
+		advice = "give all callers the same zone, and forget the job if it must run sooner"
+	}
 	latest := record.Runs[0]
+	ours := latest.asked().In(d.request.Asked.Location())
 	return fmt.Sprintf("the latest run, on %s, used the time zone UTC%s, but this one uses UTC%s, "+
-		"so the job runs only when it is due in both: "+
-		`add one time zone to the period of all callers, as in "daily UTC"`,
-		latest.Host, latest.asked().Format("-07:00"), latest.asked().In(d.request.Asked.Location()).Format("-07:00"))
+		"so the job runs only when it is due in both: %s",
+		latest.Host, latest.asked().Format("-07:00"), ours.Format("-07:00"), advice)
 }
 
 // joinPeriodOfOtherZone makes the latest run a part of the caller's period, if that run had another
@@ -91,9 +95,9 @@ type missedTick struct {
 // describe explains the call, given the text of the job's period.
 func (m missedTick) describe(text string) string {
 	schedule, _ := period.Split(text)
-	return fmt.Sprintf("the call at %s was skipped, although it and the run before it look like two ticks in the "+
-		"time zone %s: name the zone that your scheduler follows, as in --once '%s %[2]s'",
-		time.UnixMilli(m.Asked).UTC().Format(time.RFC3339), m.Zone, schedule)
+	return fmt.Sprintf("the call at %s was skipped, although it and the run before it look like two ticks in "+
+		"another time zone: add your scheduler's zone to the period; one that fits is in --once '%s %s'",
+		time.UnixMilli(m.Asked).UTC().Format(time.RFC3339), schedule, m.Zone)
 }
 
 // guessScheduler returns a warning if the scheduler may have started the job anew, by a time zone of its

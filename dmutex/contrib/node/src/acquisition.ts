@@ -76,6 +76,10 @@ export class Acquisition {
         this.#options.signal?.throwIfAborted(); // Its reason may be the loss of another lease.
         const hasEnded = hasCode(error, "not_held") && (error as LockError).reason !== "forced";
         const isBroken = hasCode(error, "no_agent") && now() < sent + SLACK && mayRepeat;
+        if (hasEnded && this.#job) { // The agent may think that the job has started.
+          await this.#withdraw();
+          this.#requestedAt = turn.agent;
+        }
         if (hasEnded) [this.#secret, overdue] = [randomUUID(), ++this.#unreceived > 1 ? overdue : Infinity];
         else if (isBroken) mayRepeat = false; // The lost response may have granted the lock.
         else throw error;

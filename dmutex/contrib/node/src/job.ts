@@ -22,16 +22,17 @@ function zoneOf(path: () => string | undefined): string | undefined {
 export function jobField(period: string, { attempts, retryDelay }: JobOptions): () => object {
   const words = period.trim().split(/\s+/);
   const hasZone = words.length !== 1 && words.length !== 5; // A cron expression has five fields.
+  const isEver = words[0]?.toLowerCase() === "ever";
   const machine = zoneOf(() => readlinkSync("/etc/localtime"));
   const named = process.env.TZ === undefined ? machine : zoneOf(() => process.env.TZ);
   const own = named ?? zoneOf(Temporal.Now.timeZoneId);
-  if (!hasZone && own && words[0] !== "ever") words.push(own);
+  if (!hasZone && own && !isEver) words.push(own);
   const others = [zoneOf(() => process.env.CRON_TZ), machine].filter((zone) => zone && !words.includes(zone));
   if (!hasZone && own && others.length === 0) others.push(own); // This tells the agent that the zone is only assumed.
   const job = {
     period: words.join(" "), attempts, asked: wallClock(), id: randomUUID(),
     retry_delay_ms: retryDelay && Math.ceil(Math.min(retryDelay, 3_600_000)),
-    ...(words[0] !== "ever" && { scheduler_zones: others, zone_is_chosen: hasZone }),
+    ...(!isEver && { scheduler_zones: others, zone_is_chosen: hasZone }),
   };
   return () => ({ ...job, now: wallClock() });
 }

@@ -314,6 +314,9 @@ type Ending struct {
 	// Unstarted reports that the holder has never started its job. The attempt is then removed in the
 	// background, and the lock is released afterwards. That also works for a lease that has ended.
 	Unstarted bool
+	// ByHolder reports that the holder has received the lease, and says this itself. Only then is it certain
+	// that the job has not started under an earlier lease either.
+	ByHolder bool
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

@@ -116,7 +116,7 @@ func (l *lease) awaitCaller(ctx context.Context, held proxy.Lease) error {
 // discardLostAttempt removes the attempt of a job that has lost its lease before its start.
 func (s *Server) discardLostAttempt(name, secret string) {
 	if held := s.leases.takeLostJob(name, secret); held != nil {
-		_ = held.End(proxy.Ending{Unstarted: true}) // It fails, because the lease has ended.
+		_ = held.End(proxy.Ending{Unstarted: true, ByHolder: namesLease(secret)}) // It fails for a lost lease.
 	}
 }
 

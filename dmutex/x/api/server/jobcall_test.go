@@ -169,6 +169,11 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 			synctest.Sleep(time.Minute)
 			_ = holder.Unlock()
 		},
+		"it cannot start under its second lease": func(c *cluster, j *jobRun) {
+			j.want("200", "")
+			synctest.Sleep(2 * testTTL)
+			c.want("200", "x/release", j.want("200", "").with(`"unstarted":true`))
+		},
 		"it gives up": func(c *cluster, j *jobRun) {
 			c.want("200", "x/release", j.want("200", "").with(`"unstarted":true,"gave_up":true`))
 		},
@@ -182,6 +187,19 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The job has started and lost its lease. A proxy then repeats its request, and the withdrawal of that request.
+func TestLateCopyOfARequestGivesBackNoAttempt(t *testing.T) {
+	withJobs(t, func(_ *testing.T, c *cluster) {
+		const secret = `"secret":"a-0123456789abcdef"`
+		a := c.jobRun("a", `"attempts":1,`)
+		a.want("200", "")
+		synctest.Sleep(2 * testTTL)
+		a.want("200", secret+",")
+		c.want("200", "x/release", `{`+secret+`,"unstarted":true}`)
+		c.jobRun("b", `"attempts":1,`).want("409 no_attempts_left", `"wait_ms":60000,`)
+	})
 }
 
 func TestOneCallMakesOneAttempt(t *testing.T) {

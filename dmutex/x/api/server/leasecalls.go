@@ -338,6 +338,7 @@ func (s *Server) release(_ context.Context, name string, request *wire.ReleaseRe
 		return nil, err
 	}
 	ending := proxy.Ending{Detail: request.Detail, GaveUp: request.GaveUp, Unstarted: request.Unstarted}
+	ending.ByHolder = namesLease(request.Secret)
 	if !l.unlock(status.ReasonReleased, ending) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}

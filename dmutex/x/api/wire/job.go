@@ -33,7 +33,8 @@ type JobRequest struct {
 	Period string `json:"period"`
 	// SchedulerZones are the time zones in which the caller's environment may make its scheduler read the
 	// schedule. The call fails instead of skipping a job that such a scheduler has started anew. A caller
-	// that has added its local zone to Period lists at least that one.
+	// that has added its local zone to Period lists at least that one, because an older agent would refuse a
+	// field that said so.
 	SchedulerZones []string `json:"scheduler_zones,omitempty"`
 	// ZoneIsChosen reports that a person has chosen the time zone of Period. The call then only warns.
 	ZoneIsChosen bool `json:"zone_is_chosen,omitempty"`
@@ -127,6 +128,11 @@ type BeginResponse struct {
 	Delay status.Duration `json:"delay_ms,omitempty"`
 	// IsHeadStart reports that the delay precedes the first attempt of the period, so that a try waits too.
 	IsHeadStart bool `json:"-"`
+	// IsInherited reports that the attempt was recorded before. This request may be a late copy of one
+	// whose job has started.
+	IsInherited bool `json:"-"`
+	// WritesOnlyAHint reports that the decision stands even if its write fails.
+	WritesOnlyAHint bool `json:"-"`
 	// Warning describes a clock, a time zone or another period that may have affected the decision. It
 	// is usually empty.
 	Warning string `json:"warning,omitempty"`

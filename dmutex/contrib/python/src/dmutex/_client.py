@@ -167,7 +167,11 @@ def _attempt(lock: Lock, job: Callable[[Lease], object], give_up_at: float) -> b
             if warning := lease._session.grant.get("warning"):
                 log.warning("%s", warning)
             lease._session.is_unstarted = False  # A release before this line fails the check.
-            lease.check()
+            try:
+                lease.check()
+            except LockError:
+                lease._session.is_unstarted = True
+                raise
             started = True
             _run_job(lease, job)
             returned = True
@@ -247,7 +251,7 @@ def _record_result(lease: Lease, result: dict[str, str], patience: float) -> Non
 
 def _with_zone(period: str) -> str:
     """Append the machine's time zone, so that a day with a change of the clock is one period."""
-    if len(period.split()) not in (1, 5) or period == "ever":  # A cron expression has five fields.
+    if len(period.split()) not in (1, 5) or period.lower() == "ever":  # A cron expression has five fields.
         return period
     with contextlib.suppress(OSError, ValueError, LookupError):
         path = os.environ.get("TZ", "").lstrip(":") or os.readlink("/etc/localtime")

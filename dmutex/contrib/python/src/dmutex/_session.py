@@ -279,6 +279,8 @@ class Session(Task):
             except LockNotOwnedError as error:  # The lease has ended before the caller learned of it.
                 if is_job and error.reason == "forced":
                     raise
+                if is_job:  # The agent may think that the job has started.
+                    await self._withdraw()
                 self._request = ""
             await self.pause(STEP)
         raise self._too_slow or UnavailableError(

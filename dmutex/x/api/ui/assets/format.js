@@ -189,6 +189,6 @@ export function attemptText(job) {
   const run = job.runs?.[0];
   if (!run) return "unreadable record";
   const ordinary = run.attempt === 1 && ["running", "unconfirmed", "succeeded"].includes(run.state);
-  if (ordinary) return "";
+  if (ordinary) return job.warning ? 'may skip runs; see "dmutex jobs"' : "";
   return `attempt ${run.attempt} of ${job.attempts}` + (run.detail ? `: ${run.detail}` : "");
 }
