@@ -43,7 +43,8 @@ func (p Period) maxDelay() time.Duration { return min(15*time.Minute, p.span/2) 
 // GuessZone returns a time zone in which two times are two ticks of p's schedule, or an empty string. Of
 // several zones, it prefers the one in which the most of the given earlier starts are near a tick.
 func (p Period) GuessZone(earlier, later time.Time, starts []time.Time) (name string) {
-	const maxShortfall = 2 * time.Hour                                         // It covers a late start and a change of the clocks.
+	// A late start and a change of the clocks can bring two ticks closer by this much.
+	const maxShortfall = 2 * time.Hour
 	if p.IsEver() || later.Sub(earlier) < max(p.span/2, p.span-maxShortfall) { // Most skips end here.
 		return ""
 	}

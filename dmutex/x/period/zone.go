@@ -89,7 +89,8 @@ func spellZone(name string) string {
 	area, _, _ := strings.Cut(title, "/")
 	upper := strings.ToUpper(name)
 	// The examples are America/New_York, UTC, US/Eastern and Etc/UTC.
-	for _, spelling := range []string{title, upper, strings.ToUpper(area) + title[len(area):], "Etc" + upper[min(3, len(upper)):]} {
+	spellings := []string{title, upper, strings.ToUpper(area) + title[len(area):], "Etc" + upper[min(3, len(upper)):]}
+	for _, spelling := range spellings {
 		if strings.EqualFold(spelling, name) && loadZone(spelling) != nil {
 			return spelling
 		}
