@@ -104,7 +104,8 @@ func fixedListExcuses() []Exception {
 	}, {
 		limits, "mixed-duplicates",
 		"With a fixed list, the check against the specification ends when a lease combines the grant of " +
-			"one process with the vote of another process under the same name. The other checkers continue.",
+			"one process with the vote of another process under the same name, or when a member moves the " +
+			"grant of one of two holders that such processes have caused. The other checkers continue.",
 		"A second process under a member's name can cause two holders.",
 	}, {
 		limits, "standalone",

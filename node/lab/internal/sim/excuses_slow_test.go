@@ -26,7 +26,7 @@ func witnesses() map[Excuse]witness {
 		excuseWrongExpiry:       {profile["values"], 103},
 		excuseDuplicateHolders:  {profile["duplicates"], 4},
 		excuseDuplicateLoss:     {profile["duplicates"], 2},
-		excuseMixedDuplicates:   {profile["duplicates"], 2633},
+		excuseMixedDuplicates:   {profile["duplicates"], 2694},
 		excuseStandalone:        {profile[""], 39},
 		excuseRollback:          {profile["clean"], 183},
 		excuseLossInFaults:      {profile["pauses"], 1},
