@@ -28,7 +28,7 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29: the settings differ.
 	case enough:
 		r.quorumLoss.since = 0
-		if r.quorumLoss.unsteadySince != 0 && rq.env.hasQuorum(rq.env.steadyFor(r, up.Minus(ahead))) {
+		if r.quorumLoss.unsteadySince != 0 && rq.hasSteadyQuorum(r, up.Minus(ahead)) {
 			r.quorumLoss.unsteadySince = 0
 		}
 	default:
@@ -52,6 +52,16 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	} else {
 		rq.preferLongerTTL(r)
 	}
+}
+
+// hasSteadyQuorum reports whether a quorum of the members in up answers in time for a request (R23).
+// An expired grant refutes that. On a link that is fast only for moments, one of the frequent
+// KeepAlives may be answered in time, but never a Request.
+func (rq *requester) hasSteadyQuorum(r *request, up quorum.Set) bool {
+	return rq.env.hasQuorum(rq.env.steadyFor(r, up).Filter(func(i int) bool {
+		pr := &r.progress[i]
+		return pr.number == 0 || pr.queued || rq.validity.grantExpiry(r, i) > rq.env.now
+	}))
 }
 
 // withdrawalTime returns when a request that lacks a quorum is withdrawn (R23).

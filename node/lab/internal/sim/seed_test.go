@@ -85,9 +85,10 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		1798786371546660: "ttls",     // The same, while the previous request had some of its grants.
 		1798787840293382: "handoffs", // A resting client kept a timestamp beyond a limit that had fallen (R31).
 
-		16363753313444:   "handoffs --small", // The checker missed that a call had returned to its first slot (R59).
-		1799512135150947: "slow --small",     // A waiter began each lease with a grant that was about to expire (R21).
-		7710003028:       "turnover --small", // A cached lock used up the requests of its node at the members (R32).
+		16363753313444:   "handoffs --small",   // The checker missed that a call had returned to its first slot (R59).
+		1799512135150947: "slow --small",       // A waiter began each lease with a grant that was about to expire (R21).
+		1799517698421642: "membership --small", // A waiter kept expired grants on a link that was fast for moments (R23).
+		7710003028:       "turnover --small",   // A cached lock used up the requests of its node at the members (R32).
 	} {
 		o := FromSeed(seed)
 		name, small := strings.CutSuffix(profile, " --small")
