@@ -136,8 +136,8 @@ func (env *environment) wallClocks() (reached, bound int64, ok bool) {
 	return clocks[len(clocks)-majority], clocks[majority-1], true
 }
 
-// agreedWallClock returns the time that the wall clocks of a majority have reached. The second result
-// reports whether any majority of the clocks is so close together that all of them can be right.
+// agreedWallClock returns the time that the wall clocks of a majority have reached. It fails unless the
+// clocks of some majority differ by at most twice the permitted error, because otherwise too many are wrong.
 func (env *environment) agreedWallClock() (wall int64, agree bool) {
 	clocks := env.knownWallClocks()
 	majority := env.latest().majority()
