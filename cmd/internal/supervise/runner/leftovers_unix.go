@@ -55,7 +55,7 @@ func (s *supervisor) hasLeftovers() bool {
 	const searchInterval = time.Second
 	l, group := &s.leftovers, s.guard.group
 	if len(l.members) > 0 && leaseclock.Now() < l.searchDue {
-		if now, err := readStat(l.members[0].pid); err == nil && now.running() && !isDaemon(now, group) {
+		if now, err := readStat(l.members[0].pid); err == nil && now.running() && !daemonsOf(group)(now) {
 			return true
 		}
 	}
@@ -85,7 +85,7 @@ func (s *supervisor) shareTerminal() {
 
 func backgroundWork(group Group) []procStat {
 	processes, _ := descendants(group.ID, group.Guard)
-	return slices.DeleteFunc(processes, func(p procStat) bool { return isDaemon(p, group) })
+	return slices.DeleteFunc(processes, daemonsOf(group))
 }
 
 // describeProcesses names the first few processes.

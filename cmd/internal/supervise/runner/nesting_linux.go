@@ -43,7 +43,7 @@ func (n *nesting) release() {
 // joinNesting makes close return false in another process, until this process exits.
 func joinNesting(supervisor int) error {
 	kind := nestedWork
-	if self, _ := readStat(os.Getpid()); hasLeftSessionOf(self, supervisor) {
+	if self, _ := readStat(os.Getpid()); outsideSessionOf(supervisor)(self) {
 		kind = nestedDaemon
 	}
 	fd, err := unix.Open(directoryOf(supervisor, kind), unix.O_RDONLY|unix.O_CLOEXEC, 0)

@@ -84,8 +84,11 @@ func visitDescendants(group, root int, visit func(pid int)) (complete bool) {
 	return scanDescendants(group, root, visit)
 }
 
-// isDaemon reports whether a process has left the command's group. Only that group identifies an orphan.
-func isDaemon(p procStat, group Group) bool { return p.pgrp != group.ID }
+// daemonsOf returns a function that reports whether a process has left the command's group. Only that group
+// identifies an orphan.
+func daemonsOf(group Group) func(procStat) bool {
+	return func(p procStat) bool { return p.pgrp != group.ID }
+}
 
 // hasOrphans reports whether any process of a group remains.
 func hasOrphans(group int, leaderStart uint64) bool {

@@ -60,13 +60,13 @@ func becomeSubreaper() error {
 	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
-// isDaemon reports whether a descendant of the command has left its session. A new process group is no sign
-// of that, because timeout and "set -m" create one for ordinary work.
-func isDaemon(p procStat, group Group) bool { return hasLeftSessionOf(p, group.Guard) }
+// daemonsOf returns a function that reports whether a descendant of the command has left its session. A new
+// process group is no sign of that, because timeout and "set -m" create one for ordinary work.
+func daemonsOf(group Group) func(procStat) bool { return outsideSessionOf(group.Guard) }
 
-func hasLeftSessionOf(p procStat, ancestor int) bool {
+func outsideSessionOf(ancestor int) func(procStat) bool {
 	other, err := readStat(ancestor)
-	return err == nil && p.session != other.session
+	return func(p procStat) bool { return err == nil && p.session != other.session }
 }
 
 // hasOrphans reports whether any process of a command remains. This process must be a subreaper.
