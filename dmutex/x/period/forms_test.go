@@ -14,8 +14,8 @@ func TestCaseOfAPeriodDoesNotMatter(t *testing.T) {
 		for _, typed := range []string{strings.ToUpper(text), strings.ToLower(text), strings.ToUpper(text[:2]) + text[2:]} {
 			p, err := Parse(typed)
 			want, _ := Parse(text)
-			if err != nil || !SameSchedule(Normalize(typed), text) || fmt.Sprint(p.zone) != fmt.Sprint(want.zone) {
-				t.Errorf("%q is read as %q: %v", typed, Normalize(typed), err)
+			if err != nil || !SameSchedule(p.Text(), text) || fmt.Sprint(p.zone) != fmt.Sprint(want.zone) {
+				t.Errorf("%q is read as %q: %v", typed, p.Text(), err)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // be loaded. Package time silently uses UTC in that case.
 func Qualify(text string) (Period, string, error) {
 	p, err := Parse(text)
-	text = Normalize(text)
+	text = p.text
 	if err != nil || p.zone != nil || p.ticks == nil {
 		return p, text, err
 	}
