@@ -58,7 +58,8 @@ func (l *localLease) BeginJob(ctx context.Context, request wire.BeginRequest) (w
 	return response, nil
 }
 
-// attemptOrigin says which lease has recorded the attempt that is under a lease now.
+// attemptOrigin says whether a lease has recorded its job's attempt itself. If it has not, the job may
+// already have started under an earlier lease.
 type attemptOrigin uint8
 
 const (
