@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -152,6 +153,21 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 			lease := j.want("200", "")
 			c.restart()
 			c.want("200", "x/release", lease.with(`"unstarted":true`))
+		},
+		"it cannot start, and its agent restarts": func(c *cluster, j *jobRun) {
+			lease := j.want("200", "")
+			c.nodes.Links().SetAll(func(_, _ string) lab.Link { return lab.Link{Delay: 50 * time.Millisecond} })
+			c.want("200", "x/release", lease.with(`"unstarted":true`))
+			c.restart()
+			c.wantHeld(false, "after the restart")
+		},
+		"it cannot start because its agent stops": func(c *cluster, j *jobRun) {
+			lease := j.want("200", "")
+			c.nodes.Links().SetAll(func(_, _ string) lab.Link { return lab.Link{Delay: 50 * time.Millisecond} })
+			c.server.Drain()
+			c.want("200", "x/release", lease.with(`"unstarted":true`))
+			c.restart()
+			c.wantHeld(false, "after the restart")
 		},
 		"it cannot start after its lease has expired": func(c *cluster, j *jobRun) {
 			lease := j.want("200", "")
