@@ -40,6 +40,7 @@ func pinnedFunctions() map[string]string {
 		"dmutex/internal/statedir Store.ensureID":           copies,
 		"dmutex/internal/statedir crc":                      "TestLogFormatIsStable",
 		"dmutex/internal/statedir identify":                 identities,
+		"dmutex/x/api/client ThisProcess":                   identities,
 		"dmutex/x/api/client agentList.weight":              local,
 		"dmutex/x/leaseclock Now":                           identities,
 		"dmutex/x/api/server authenticator.setTokens":       pinned,

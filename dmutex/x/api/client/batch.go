@@ -50,7 +50,7 @@ type batch struct {
 }
 
 // join begins to renew a lease. It reports whether the lease shares its calls with another one.
-func (bs *batches) join(l *Lease) (isShared bool) {
+func (bs *batches) join(l *Lease) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	i := slices.IndexFunc(bs.all, func(b *batch) bool {
@@ -66,7 +66,6 @@ func (bs *batches) join(l *Lease) (isShared bool) {
 	delay := min(firstRenewalDelay, l.ttl/64)
 	l.renewedFrom = time.Now().Add(delay)
 	l.firstRenewal = time.AfterFunc(delay, b.activate)
-	return len(b.leases) > 1
 }
 
 // activate causes a call if the latest one lacks a lease.

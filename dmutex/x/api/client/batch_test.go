@@ -50,25 +50,6 @@ func TestOneCallRenewsAllLeases(t *testing.T) {
 	})
 }
 
-func TestOldAgentIsNamedWithTheUpgradeStep(t *testing.T) {
-	const old = `200 {"secret":"L","valid_ms":60000,"ttl_ms":64000}`
-	message := func(sc *scriptedClient, name string, opts Options) {
-		_, err := sc.TryLock(sc.ctx, name, opts)
-		sc.returns(err.Error())
-	}
-	play(t, []scenario{
-		{"a second lease", one, hold(Options{}, func(sc *scriptedClient, _ *Lease) { message(sc, "y", Options{}) }), `
-			0 A x/acquire ... -> ` + old + `
-			0 A y/acquire ... -> ` + old + `
-			0 A y/release {secret:L} -> ok
-			0 = dmutex: the agent at A is too old to renew several...roll the callers back first`},
-		{"a job", one, func(sc *scriptedClient) { message(sc, "x", Options{Job: &wire.JobRequest{}}) }, `
-			0 A x/acquire ... -> 400 {"code":"bad_request","message":"the field \"job\" is unknown to this agent"}
-			0 A /v1/renew {leases:[{lock:x,secret:""}]} -> 404 {"code":"bad_request","message":"no such path"}
-			0 = dmutex: the agent at A is too old to run a job...roll the callers back first`},
-	})
-}
-
 func TestJobSendsItsClockAndWithdrawsItsAttempt(t *testing.T) {
 	job := Options{MaxWait: time.Second, Job: &wire.JobRequest{Period: "daily", ID: "i", Asked: epoch}}
 	const body = "job:{period:daily,id:i,asked:2000-01-01T00:00:00Z,now:2000-01-01T00:00:0"

@@ -77,14 +77,7 @@ func (c *Client) JobPage(ctx context.Context, q wire.JobQuery) (wire.JobList, er
 	if q.Cached {
 		query.Set("cached", "")
 	}
-	list, err := read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?"+query.Encode())
-	isCut := list.Omitted > 0 && list.Next == "" && !q.Cached
-	isRepeated := len(list.Jobs) > 0 && list.Jobs[0].Name <= q.After
-	if isCut || isRepeated {
-		return wire.JobList{}, status.CodeBadRequest.Errorf("the agent is too old to list more than %d jobs here: "+
-			"upgrade the agents before their callers, and roll the callers back first", q.Limit)
-	}
-	return list, err
+	return read[wire.JobList](ctx, c, c.queries, admission.List, "/v1/jobs?"+query.Encode())
 }
 
 // ForgetJob deletes the record of a job with all of its runs, so that the job is due again. It

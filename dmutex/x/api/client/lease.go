@@ -33,9 +33,8 @@ type Lease struct {
 	supervised bool // The program enforces the deadline itself; see Options.Process.
 	onRenewal  func(error)
 
-	agentName   string // The node that has granted the lease, or "" if that is unknown.
-	jobWarning  string
-	hasOldAgent bool // The agent lacks POST /v1/renew.
+	agentName  string // The node that has granted the lease, or "" if that is unknown.
+	jobWarning string
 
 	ctx    context.Context //nolint:containedctx // It is the lease's own context.
 	cancel context.CancelCauseFunc
@@ -79,26 +78,20 @@ func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
 		valueSecret: response.ValueSecret,
 		agentName:   a.client.responders.get(a.agent).name,
 		jobWarning:  response.Warning,
-		hasOldAgent: response.ExtensionMS == nil,
 	}
 	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
 	return l
 }
 
-// start begins to renew the lease. The lease's context inherits the values of ctx. After an error, the
-// lock has been released.
-func (l *Lease) start(ctx context.Context) error {
+// start begins to renew the lease. The lease's context inherits the values of ctx.
+func (l *Lease) start(ctx context.Context) {
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	if isShared := l.client.batches.join(l); isShared && l.hasOldAgent {
-		_ = l.discard(ctx, false)
-		return errOldAgent(l.agent, "renew several leases of one process")
-	}
+	l.client.batches.join(l)
 	if !l.supervised {
 		l.mu.Lock()
 		l.expiry = time.AfterFunc(l.deadline-l.client.cfg.Clock(), l.expire)
 		l.mu.Unlock()
 	}
-	return nil
 }
 
 // Name returns the name of the lock.

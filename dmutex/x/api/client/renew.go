@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"time"
@@ -29,7 +28,7 @@ type renewal struct {
 
 // untilExtension returns [wire.LeaseResponse.ExtensionMS], or zero if the call has failed.
 func (r *renewal) untilExtension() time.Duration {
-	return time.Duration(*cmp.Or(r.response.ExtensionMS, new(int64))) * time.Millisecond
+	return time.Duration(r.response.ExtensionMS) * time.Millisecond
 }
 
 // warningOf returns the problem that a successful response reports, or nil.
@@ -142,10 +141,7 @@ func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout ti
 	}
 	var response wire.RenewAllResponse
 	err := leases[0].callRenewal(ctx, wire.RenewAllPath, request, &response, timeout)
-	switch {
-	case status.CodeOf(err) == status.CodeBadRequest && !errors.Is(err, ErrLoadBalancer):
-		err = fmt.Errorf("%w; if the agent was rolled back, roll its callers back too", err)
-	case err == nil && len(response.Leases) != len(leases):
+	if err == nil && len(response.Leases) != len(leases) {
 		err = &UnreachableError{Addr: leases[0].agent.String(), Err: errUnexpectedResponse}
 	}
 	results := make([]renewal, len(leases))
@@ -161,22 +157,27 @@ func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout ti
 			results[i].response = *response.Leases[i].Lease
 		}
 	}
+	renewRefused(ctx, leases, results, timeout)
 	return results
 }
 
-// hasOldAgent reports whether the agent lacks POST /v1/renew, which came together with the field job.
-func (a *acquisition) hasOldAgent(ctx context.Context) bool {
-	request, err := newRequest(a.agent, http.MethodPost, wire.RenewAllPath,
-		wire.RenewAllRequest{Leases: []wire.LeaseKey{{Lock: a.name}}})
-	if err == nil {
-		err = a.client.send(ctx, a.agent, request, &struct{}{}, responseSlack)
+// renewRefused repeats the renewal of those leases that the API token of a call has not permitted. The
+// agent refuses that call as a whole, so the client tries its other tokens.
+func renewRefused(ctx context.Context, leases []*Lease, results []renewal, timeout time.Duration) {
+	var refused []*Lease
+	var places []int
+	for i, l := range leases {
+		if rejectsToken(results[i].err) {
+			refused = append(refused, l)
+			places = append(places, i)
+		}
 	}
-	return errors.Is(err, status.CodeBadRequest)
-}
-
-func errOldAgent(at agent, task string) error {
-	return status.CodeBadRequest.Errorf("the agent at %v is too old to %s: "+
-		"upgrade the agents before their callers, and roll the callers back first", at, task)
+	if len(refused) == 0 || len(refused) == len(leases) {
+		return
+	}
+	for i, result := range renewSeveral(ctx, refused, 0, timeout) {
+		results[places[i]] = result
+	}
 }
 
 // callRenewal makes a call on the connections for renewals, which no other calls can occupy.

@@ -34,7 +34,7 @@ func (l *lease) report(arrived time.Duration) *wire.LeaseResponse {
 		TTLMS:       l.terms.TTL.Milliseconds(),
 		Token:       l.terms.Token,
 		ValidMS:     l.validity(deadline-now, now-arrived).Milliseconds(),
-		ExtensionMS: new((now - arrived + l.untilExtension(granted, now)).Milliseconds()),
+		ExtensionMS: (now - arrived + l.untilExtension(granted, now)).Milliseconds(),
 		Observed:    l.seesCaller(),
 		Resumable:   cfg.Node.Suspends(),
 		StepDown:    l.reportedStepDown,

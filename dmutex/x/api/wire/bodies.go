@@ -54,7 +54,8 @@ type AcquireRequest struct {
 	// BootID is the content of /proc/sys/kernel/random/boot_id on the caller's machine. If it
 	// equals the agent's, responses include [LeaseResponse.DeadlineNS].
 	BootID string `json:"boot_id,omitempty"`
-	// Process is the calling process, which the agent then observes. It requires BootID.
+	// Process is the calling process, which operators then see. With BootID and its start time, the
+	// agent also observes it.
 	Process Process `json:"process,omitzero"`
 	// Job makes the call a run of a scheduled job. The caller receives the lease only if it must run
 	// the job, and its attempt is then recorded. If the job is not due, the code is
@@ -123,8 +124,8 @@ type LeaseResponse struct {
 	// ValidMS is how long the caller may act, counted from the moment at which it sent the request.
 	ValidMS int64 `json:"valid_ms"`
 	// ExtensionMS is when the members will probably have extended the lease, counted like ValidMS. A
-	// poll that ends sooner brings no later deadline. It is nil only at an agent without POST /v1/renew.
-	ExtensionMS *int64 `json:"extension_ms,omitempty"`
+	// poll that ends sooner brings no later deadline.
+	ExtensionMS int64 `json:"extension_ms"`
 	// TTLMS is how long each renewal keeps the lease.
 	TTLMS int64 `json:"ttl_ms"`
 	// Slot is the slot of the semaphore, from 1 to the limit. It is zero without a limit.

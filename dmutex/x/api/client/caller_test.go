@@ -1,11 +1,11 @@
-package option
+package client
 
 import (
 	"strings"
 	"testing"
 )
 
-func TestLabels(t *testing.T) {
+func TestLabelOf(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                       "",
 		"./backup.sh":            "./backup.sh",
@@ -14,8 +14,8 @@ func TestLabels(t *testing.T) {
 		"x\xff\u202ey":           "xy",
 		"ann@\x1b[2Jhost":        "ann@[2Jhost",
 	} {
-		if got := Label(text); got != want {
-			t.Errorf("Label(%q) = %q, want %q", text, got, want)
+		if got := LabelOf(text); got != want {
+			t.Errorf("LabelOf(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
