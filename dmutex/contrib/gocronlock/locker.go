@@ -78,10 +78,10 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 }
 
 // NewJob adds a job to the scheduler, with the given name and with this Locker. Unlike a plain
-// task, f receives a context that also ends when the lease is lost, and the lease itself. The run
-// counts as done only if f returns nil. Otherwise the next scheduler that fires in the period makes
-// another attempt. NewJob fails if the job has no period, and returns the errors of the scheduler's
-// NewJob.
+// task, f receives the lease, and a context that also ends when the lease is lost or the job is asked
+// to stop. The run counts as done only if f returns nil before either. Otherwise the next scheduler
+// that fires in the period makes another attempt. NewJob fails if the job has no period, and returns
+// the errors of the scheduler's NewJob.
 func (l *Locker) NewJob(s gocron.Scheduler, name string, schedule gocron.JobDefinition,
 	f func(context.Context, *dmutex.Lease) error, opts ...gocron.JobOption,
 ) (gocron.Job, error) {
