@@ -1,15 +1,19 @@
 """Drives the client for the suite in cmd/tests/conformance, which describes the commands."""
 
+import asyncio
 import contextlib
 import ctypes
 import signal
 import sys
 import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
 
 import dmutex
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
-ttl = None
+ttl = max_hold = None
 lock = dmutex.lock(sys.argv[1])
 others: list[dmutex.Lease] = []
 
@@ -28,8 +32,47 @@ def while_busy(command: str) -> str:
         done.append(True)
 
 
+async def call_in_order() -> str:
+    seen = []
+
+    async def call(i: int, shared: bool) -> None:
+        async with dmutex.lock(sys.argv[1], shared=shared):
+            seen.append(i)
+
+    await asyncio.gather(*(call(i, i == 2) for i in range(4)))
+    return "ok" if seen == [0, 1, 2, 3] else f"error: the order is {seen}"
+
+
+def touch_after(event: threading.Event, path: str) -> None:
+    event.wait()
+    Path(path).touch()
+
+
+def waits(lease: dmutex.Lease) -> None:
+    print("started", flush=True)
+    lease.step_down.wait()
+
+
+def sleeps(_: dmutex.Lease) -> None:
+    print("started", flush=True)
+    time.sleep(3)
+
+
+def run_job(result: str) -> str:
+    jobs: dict[str, Callable[[dmutex.Lease], object]] = {"failed": lambda _: 1 / 0, "waits": waits, "sleeps": sleeps}
+    job = jobs.get(result, id)
+    with contextlib.suppress(ZeroDivisionError):
+        if not dmutex.once(sys.argv[1], "ever", job, ttl=ttl, max_hold=max_hold, retry_delay=0):
+            return "skipped"
+    return "ok"
+
+
 def perform(command: str, argument: str) -> str:
-    global lock, ttl
+    global lock, ttl, max_hold
+    if command == "order":
+        return asyncio.run(call_in_order())
+    if command == "job":
+        return run_job(argument)
     if command == "lock":
         return "ok" if lock.acquire(timeout=float(argument)) else "busy"
     if command == "busy":
@@ -43,10 +86,18 @@ def perform(command: str, argument: str) -> str:
     if command == "ttl":
         ttl = float(argument)
         lock = dmutex.lock(sys.argv[1], ttl=ttl)
-    elif command == "job":
-        with contextlib.suppress(ZeroDivisionError):
-            job = (lambda _: 1 / 0) if argument == "failed" else id
-            return "ok" if dmutex.once(sys.argv[1], "ever", job, ttl=ttl) else "skipped"
+    elif command == "max-hold":
+        max_hold = float(argument)
+    elif command == "block":
+        time.sleep(float(argument))
+    elif command == "try":
+        with dmutex.lock(argument, timeout=0):
+            pass
+    elif command == "listen":
+        threading.Thread(target=touch_after, args=(lock.lease.step_down, argument), daemon=True).start()
+    elif command == "lead":
+        terms = [False, True]
+        dmutex.lead(sys.argv[1], lambda lease: waits(lease) if terms.pop() else None)
     elif command == "others":
         others.extend(dmutex.lock(str(n + 1)).__enter__() for n in range(int(argument)))
     elif command == "check-others":

@@ -228,7 +228,7 @@ def test_a_caller_that_cannot_wait_uses_an_unrenewed_lease(gateway, name, page):
 
 
 def test_an_unrenewed_lease_ends_at_its_deadline(gateway, name):
-    gateway.pages["renew"] = gateway.pages["watch"] = OVERLOADED
+    gateway.pages["renew"] = OVERLOADED
     with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, timeout=0, ttl=2) as lease:
         with dmutex.lock(name, timeout=10):
             was_lost = lease.lost.is_set()
@@ -287,12 +287,12 @@ def test_one_call_renews_all_leases_and_reports_a_loss_at_once(gateway, name, fo
 
 
 def test_a_forgotten_lease_lasts_until_its_deadline(gateway, name):
-    gateway.pages["watch"] = b'HTTP/1.0 409 -\r\n\r\n{"code": "not_held", "reason": "unknown"}'
+    gateway.pages["renew"] = b'HTTP/1.0 200 -\r\n\r\n{"leases": [{"error": {"code": "not_held", "reason": "unknown"}}]}'
     with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, ttl=2) as lease:
         began = time.monotonic()
         until(lease.lost.is_set)
         lasted = time.monotonic() - began
-    assert lasted > 1.4 and gateway.count("watch") == 1
+    assert lasted > 1.4 and gateway.count("renew") == 1
 
 
 def test_a_backup_server_is_named(gateway, other, name):
@@ -307,13 +307,3 @@ def test_a_success_that_is_not_recorded_has_its_own_code(gateway, name, monkeypa
     with pytest.raises(dmutex.LockError, match="may run again") as raised:
         gateway.client.once(name, "ever", id)
     assert raised.value.code == "not_recorded"
-
-
-def test_an_old_agent_is_named_with_the_upgrade_step(gateway, name):
-    gateway.pages["acquire"] = b'HTTP/1.0 400 -\r\n\r\n{"code": "bad_request", "message": "the field \\"job\\" is unknown"}'
-    with pytest.raises(dmutex.LockError, match="too old to run a job: upgrade the agents"):
-        gateway.client.once(name, "ever", pytest.fail)
-    gateway.pages = dict.fromkeys(["acquire", "watch", "release"], b'HTTP/1.0 200 -\r\n\r\n'
-                                  b'{"secret": "s", "id": "i", "valid_ms": 15000, "ttl_ms": 15000}')
-    with gateway.client.lock(name), pytest.raises(dmutex.LockError, match="too old to renew several"):
-        gateway.client.lock(name + "/2").acquire()

@@ -98,15 +98,15 @@ def test_the_deadline_counts_from_the_request(name, monkeypatch):
     skipped = [0]
     failed = []
 
-    async def send(session, connection, request, body, limit, real=_session.Session.send):
-        if not request.endswith("/watch"):
+    async def send(session, connection, request, body, limit, api_pass=None, real=_session.Session.send):
+        if not request.endswith("/v1/renew"):
             response = await real(session, connection, request, body, limit)
             return dict(response, valid_ms=9000, ttl_ms=9000)
         if skipped[0]:
             failed.append(True)
             raise dmutex.UnavailableError("the agent has died")
         skipped[0] = 5
-        return {"valid_ms": 10_000}
+        return {"leases": [{"lease": {"valid_ms": 10_000}}]}
 
     monkeypatch.setattr(_session, "now", lambda real=_session.now: real() + skipped[0])
     monkeypatch.setattr(_session.Session, "send", send)

@@ -53,8 +53,8 @@ def test_once_names_the_time_zone(name, python, program, monkeypatch, period, st
 
 @pytest.mark.parametrize("zone", ["", " UTC"], ids=["assumed", "named"])
 def test_once_warns_of_a_scheduler_in_another_zone(name, monkeypatch, caplog, zone):
-    monkeypatch.setattr(dmutex._client, "_with_zone", lambda period: period if zone else period + " UTC")
-    monkeypatch.setattr(dmutex._client, "_scheduler_zones", lambda _: [])
+    monkeypatch.setattr(dmutex._client, "with_zone", lambda period: period if zone else period + " UTC")
+    monkeypatch.setattr(dmutex._client, "scheduler_zones", lambda _: [])
     first = datetime.now(timezone.utc).replace(second=0)
     first -= timedelta(minutes=first.minute % 2)
     schedule = f"{first.minute},{first.minute + 1} {(first.hour + 9) % 24} * * *"  # as in Tokyo

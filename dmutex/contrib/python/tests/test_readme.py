@@ -38,7 +38,7 @@ def test_leader(python, program, force):
     assert follower.stdout.readline().endswith(":8080\n")
 
     force("scheduler")
-    await_line(first, "not leading")
+    await_line(first, "elected")
     await_line(first, "leading")
 
     second = python(LEADER.replace("8080", "8081"))
@@ -50,5 +50,5 @@ def test_leader(python, program, force):
 
     for candidate in first, second:
         candidate.terminate()
-        assert "not leading" not in output(candidate)
+        assert "elected" not in output(candidate)
     assert is_free("scheduler", timeout=10)

@@ -17,10 +17,11 @@ from ._lock import Lock
 __all__ = [
     "Client", "Holder", "Lease", "Lock",
     "LockError", "LockNotOwnedError", "LockTimeoutError", "UnavailableError",
-    "lock", "once", "peek", "watch",
+    "lead", "lock", "once", "peek", "watch",
 ]
 
 _default = Client()
+lead = _default.lead
 lock = _default.lock
 once = _default.once
 peek = _default.peek

@@ -1,4 +1,4 @@
-"""The addresses of the agents, their credentials, and single HTTP calls."""
+"""The addresses of the agents, and single HTTP calls."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote
 
-from ._connection import MAX_RESPONSE_BYTES, Agent, Connection
+from ._connection import Agent, Connection
+from ._credentials import TOKEN_REFUSALS, CredentialFiles, Credentials, Pass
 from ._errors import (
     LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
 )
@@ -122,10 +123,9 @@ class Agents:
                 raise ValueError(f"the API token would be sent unencrypted to {h.authority}: "
                                  f"write https://{h.authority}, or http://{h.authority} "
                                  "if you trust that network and all users of that machine")
-        self._token = token
-        self._token_file = token_file
-        self._ca_file = ca_file
-        self._load_credentials()
+        self.files = CredentialFiles(token, token_file, ca_file, self._secure)
+        # During a rotation, an agent may lag behind the files and the other agents.
+        self._accepted: dict[Agent, Credentials] = {}
         self._fixed: set[Agent] = set()  # The agents, if no name server is needed to find them.
         with contextlib.suppress(OSError):
             self._fixed = self._with_sockets(
@@ -136,23 +136,6 @@ class Agents:
         self._names: dict[Agent, bytes] = {}  # The node that has last responded at each address.
         # For each address, the node that has last responded to a probe, and how often that has changed.
         self._probed: dict[Agent, tuple[bytes, int]] = {}
-
-    def _load_credentials(self) -> None:
-        token = self._token
-        if self._token_file:
-            with open(self._token_file, encoding="utf-8") as file:
-                lines = [line.strip() for line in file.read(MAX_RESPONSE_BYTES).splitlines()]
-            token = next((line for line in lines if line and not line.startswith("#")), "")
-        if (token or self._token_file) and not re.fullmatch(r"[!-~]{1,2048}", token):
-            raise ValueError("the API token is empty or invalid: create one with dmutex keygen")
-        self._token = token
-        try:
-            cafile = self._ca_file or None
-            self._tls = ssl.create_default_context(cafile=cafile) if self._secure else None
-            if self._tls:  # A flooded agent serves such a handshake before those of other programs.
-                self._tls.set_alpn_protocols(["http/1.1", "dmutex-client"])
-        except OSError as error:
-            raise ValueError(f"cannot read the CA in {self._ca_file}: {error}") from None
 
     def _look_up(self) -> set[Agent]:
         found = set()
@@ -177,6 +160,8 @@ class Agents:
         failed = {a: t for a, t in self._failed_at.items() if now() - t < FAILURE_MEMORY}
         self._failed_at = failed
         order = sorted(found, key=lambda a: (a in failed, not a.is_local, os.urandom(4)))
+        for agent in order[:MAX_AGENTS]:
+            self._accepted.setdefault(agent, self.files.latest)
         return order[:MAX_AGENTS]
 
     async def try_each(
@@ -300,34 +285,48 @@ class Agents:
         self._names[agent] = name
 
     async def call(
-        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = "",
+        api_pass: Pass | None = None,
     ) -> dict[str, Any]:
         """Send a request such as "GET /path", and return the response or raise its error.
 
-        The call fails as soon as the limit is over. A response with status 202 is returned.
+        The call fails as soon as the limit is over. A response with status 202 is returned. The token
+        of api_pass is replaced only if the agent refuses it, and accepts another one.
         """
-        try:
-            return await self._call(connection, request, body, limit, headers)
-        except LockError as error:
-            if error.code not in ("unauthorized", "permission_denied", "tls"):
-                raise
-        # The files may have been replaced. A rejected request has had no effect.
-        with contextlib.suppress(OSError, ValueError):
-            await limit.offload(self._load_credentials)
-        return await self._call(connection, request, body, limit, headers)
+        api_pass = api_pass or Pass()
+        while len(self._accepted) > 2 * MAX_AGENTS:  # Addresses leave as agents are replaced.
+            del self._accepted[next(iter(self._accepted))]
+        token, tls = self._accepted.setdefault(connection.agent, self.files.latest)
+        token = token if api_pass.token is None else api_pass.token
+        refusals: set[str] = set()
+        while True:
+            try:
+                response = await self._call(connection, request, body, limit, headers, Credentials(token, tls))
+                break
+            except LockError as error:
+                if error.code in refusals or error.code not in (*TOKEN_REFUSALS, "tls"):
+                    raise
+                refusals.add(error.code)  # A refused request has had no effect.
+                latest = await self.files.reload(limit)
+                token, tls = (token, latest.tls) if error.code == "tls" else (latest.token, tls)
+        if refusals:
+            self._accepted[connection.agent] = Credentials(token, tls)
+        api_pass.token = token
+        return response
 
     async def _call(
-        self, connection: Connection, request: str, body: object, limit: Limit, headers: str
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str,
+        credentials: Credentials,
     ) -> dict[str, Any]:
         agent = connection.agent
         content = "" if body is None else json.dumps(body)
-        if self._token:
-            headers += f"Authorization: Bearer {self._token}\r\n"
+        if credentials.token:
+            headers += f"Authorization: Bearer {credentials.token}\r\n"
         method, _, target = request.partition(" ")
         text = (f"{method} {agent.prefix}{target} HTTP/1.1\r\nHost: {agent.authority}\r\n{headers}"
                 f"Content-Length: {len(content)}\r\n\r\n{content}")
         try:
-            raw = await connection.exchange(self._tls, text.encode(), limit)
+            raw = await connection.exchange(credentials.tls, text.encode(), limit)
             status, response = _parse(agent, raw)
         except BaseException as error:
             connection.close()
@@ -340,7 +339,7 @@ class Agents:
         failure = error_of(response)
         if isinstance(failure, UnavailableError):  # The agent may be about to stop.
             connection.close()
-        raise too_old(agent, "run a job") if 'field "job" is unknown' in str(failure) else failure
+        raise failure
 
 
 def _resolve(at: _Address, flags: int = 0) -> list[Agent]:
@@ -403,8 +402,3 @@ def error_of(response: dict[str, Any]) -> LockError:
     error._warning = response.get("warning", "")
     error._is_final = response.get("reason") == "period_ended"
     return error
-
-
-def too_old(agent: Agent, task: str) -> LockError:
-    return LockError(f"the agent at {agent} is too old to {task}: upgrade the agents before their "
-                     "callers, and roll the callers back first", "bad_request")

@@ -1,4 +1,4 @@
-"""One call renews all leases of a process that have the same agent and the same TTL.
+"""One call renews all leases of a process that have the same agent, TTL and API token.
 
 Each call is a long poll, so a loss is noticed at once. Only the background thread uses this module.
 """
@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from ._agents import Agents, error_of
 from ._connection import Agent, Connection
-from ._errors import LoadBalancerError, LockError
+from ._credentials import TOKEN_REFUSALS, Pass
+from ._errors import LockError
 from ._loop import STEP, Task
 from ._waiting import now
 
@@ -29,11 +30,11 @@ MAX_PATIENCE = 10.0  # How late a response may be at all, however long the TTL i
 class Batch(Task):
     """The leases that one call renews. Its clock is the task's clock for all of them."""
 
-    def __init__(self, key: tuple[Agents, Agent, float]) -> None:
+    def __init__(self, key: tuple[Agents, Agent, float, str | None]) -> None:
         super().__init__()
         self.urgent = True
         self._key = key
-        self._agents, self._agent, _ = key
+        self._agents, self._agent, _, self.token = key
         self._leases: dict[Session, None] = {}
         self._connection: Connection | None = None  # No other call may take it.
         self._polls = 0  # The number of calls so far.
@@ -45,7 +46,7 @@ class Batch(Task):
 
     @classmethod
     def join(cls, lease: Session) -> Batch:
-        key = (lease.agents, lease.connection.agent, lease.ttl)
+        key = (lease.agents, lease.connection.agent, lease.ttl, lease.api_pass.token)
         batches: list[Batch] = lease.loop.batches.setdefault(key, [])
         batch = next((b for b in batches if len(b._leases) < MAX_LEASES), None)
         if not batch:
@@ -131,23 +132,26 @@ class Batch(Task):
     async def _send(
         self, task: Task, connection: Connection, leases: list[Session], wait: float
     ) -> list[dict[str, Any] | LockError]:
-        """Return one result for each lease. An agent of any version can renew a single lease."""
+        """Return one result for each lease."""
         patience = max(OVERDUE, min(self._span / 2, MAX_PATIENCE))
         limit = task.after(wait + patience, lambda: not self._leases, 5 * STEP)
-        first = leases[0]
-        body: dict[str, Any] = {"wait_ms": math.ceil(wait * 1000)}
-        if len(leases) == 1:
-            body["secret"] = first.grant["secret"]
-            return [await first.send(connection, f"POST {first.path}/watch", body, limit)]
-        body["leases"] = [{"lock": s.lock_name, "secret": s.grant["secret"]} for s in leases]
-        try:
-            response = await first.send(connection, "POST /v1/renew", body, limit)
-        except LockError as error:
-            if error.code != "bad_request" or isinstance(error, LoadBalancerError):
-                raise
-            advice = "if the agent was rolled back, roll its callers back too"
-            raise LockError(f"{error}; {advice}", error.code) from None
+        keys = [{"lock": s.lock_name, "secret": s.grant["secret"]} for s in leases]
+        body = {"wait_ms": math.ceil(wait * 1000), "leases": keys}
+        api_pass = Pass(self.token)
+        response = await leases[0].send(connection, "POST /v1/renew", body, limit, api_pass=api_pass)
+        results = self._results_of(response, len(leases))
+        refused = [isinstance(r, LockError) and r.code in TOKEN_REFUSALS for r in results]
+        if any(refused):
+            await self._agents.files.reload(limit)
+        for lease, is_refused in zip(leases, refused):
+            token = self._agents.files.latest.token if is_refused else api_pass.token
+            if token != self.token:  # The lease moves to the batch of that token.
+                lease.api_pass.token = token
+                lease.wake()
+        return results
+
+    def _results_of(self, response: dict[str, Any], count: int) -> list[dict[str, Any] | LockError]:
         with contextlib.suppress(KeyError):
-            if len(response["leases"]) == len(leases):
+            if len(response["leases"]) == count:
                 return [r.get("lease") or error_of(r["error"]) for r in response["leases"]]
         raise LockError(f"the server at {self._agent} is not an agent: check DMUTEX_API")

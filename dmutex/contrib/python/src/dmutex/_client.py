@@ -5,24 +5,24 @@ from __future__ import annotations
 import base64
 import contextlib
 import functools
-import inspect
 import math
 import os
 import secrets
 import socket
 import subprocess
-import zoneinfo
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from typing import Any, NamedTuple
 
 from ._agents import Agents, check_name, lock_path
+from ._caller import program_name
 from ._errors import LockError, LockNotOwnedError
-from ._lease import Lease
+from ._lead import campaign
+from ._lease import Lease, check_work, run_work
 from ._lock import Lock, is_interrupt, seconds, timeout_note
 from ._loop import STEP, log
 from ._session import CLEANUP_TIME, RESULT_PATIENCE
 from ._waiting import now, sleep, wall_clock
+from ._zone import scheduler_zones, with_zone
 
 MAX_JOB_WAIT = 7 * 86400.0  # The record of a job may expire in a longer wait.
 AGENT_WAIT = 300.0  # How long a job without a timeout waits for an agent, which may be booting.
@@ -69,6 +69,7 @@ class Client:
     def lock(
         self, name: str, *, timeout: float | None = None, shared: bool = False,
         limit: int | None = None, label: str = "", ttl: float | None = None,
+        max_hold: float | None = None,
     ) -> Lock:
         """Return the lock with this name, without acquiring it.
 
@@ -78,23 +79,28 @@ class Client:
         process dies. The default is the members' lease TTL. A shorter one also frees the lock
         sooner if the agent dies. The lease outlasts a pause of this process of almost ttl seconds.
         At round trips to the agent of about 0.8 seconds or more, a shorter pause can end it.
+
+        The default label is the name of the program. After max_hold seconds, the lease ends with the
+        reason "overdue". Others then wait for the release, or for ttl seconds.
         """
+        if max_hold is not None and not max_hold > 0:
+            raise ValueError(f"max_hold is {max_hold}: use a positive number of seconds, or None")
         if ttl is not None and not 0.2 <= ttl <= 3600:
             raise ValueError(f"ttl is {ttl}: use 0.2 to 3600 seconds, or None")
         if limit is not None and (shared or not 1 <= limit <= 256):
             raise ValueError(f"limit is {limit}: use 1 to 256 slots, and not together with shared")
         options = {
-            "shared": shared, "limit": limit or 0, "token": not shared, "label": label,
+            "shared": shared, "limit": limit or 0, "token": not shared, "label": label or program_name(),
             "host": socket.gethostname(),
         }
         if ttl is not None:
             options["ttl_ms"] = round(ttl * 1000)
-        return Lock(self._agents(), name, options, timeout)
+        return Lock(self._agents(), name, options, timeout, max_hold or math.inf)
 
     def once(
         self, name: str, period: str, job: Callable[[Lease], object], *,
         attempts: int | None = None, retry_delay: float = 30.0, timeout: float | None = None,
-        ttl: float | None = None,
+        ttl: float | None = None, max_hold: float | None = None,
     ) -> bool:
         """Call job(lease) under the lock, unless the job has succeeded in this period on any host.
 
@@ -111,30 +117,48 @@ class Client:
         ended, but not within its first 10 minutes. With a timeout of 0, it also returns False while
         another caller is running the job for this period, although that run may still fail. The
         period "ever" is an exception: the call raises LockTimeoutError.
+
+        Python cannot interrupt the job. When it is asked to stop, and after max_hold seconds,
+        lease.step_down is set and lease.check() raises. The run has then failed, even if the job
+        returns, unless it has not noticed a request to stop. By default, a run that has exceeded max_hold is not retried in its period.
         """
-        if inspect.iscoroutinefunction(job) or not callable(job):
-            raise TypeError("the job must be a plain function that takes the lease")
+        check_work(job)
         if attempts is not None and attempts < 1:
             raise ValueError(f"attempts is {attempts}: allow 1 or more")
         if not retry_delay >= 0:
             raise ValueError(f"retry_delay is {retry_delay}: use 0 or more seconds")
         request: dict[str, Any] = {
-            "period": _with_zone(period), "attempts": attempts or 0, "asked": wall_clock(),
+            "period": with_zone(period), "attempts": attempts or 0, "asked": wall_clock(),
             "retry_delay_ms": math.ceil(min(retry_delay, MAX_RETRY_DELAY) * 1000),
             "id": secrets.token_hex(16),
         }
         # Listing the added zone tells the agent that it is only assumed.
         added = request["period"].split()[len(period.split()):]
-        if zones := _scheduler_zones(request["period"]) or added:
+        if zones := scheduler_zones(request["period"]) or added:
             request.update(scheduler_zones=zones, zone_is_chosen=len(period.split()) not in (1, 5))
         give_up_at = now() + min(seconds(timeout), MAX_JOB_WAIT)
         while True:
-            lock = self.lock(name, timeout=max(0, give_up_at - now()), ttl=ttl)
+            lock = self.lock(name, timeout=max(0, give_up_at - now()), ttl=ttl, max_hold=max_hold)
             lock._options["job"] = request
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
             lock._timeout_note = timeout_note(seconds(timeout))
             if (ran := _attempt(lock, job, give_up_at)) is not None:
                 return ran
+
+    def lead(
+        self, name: str, work: Callable[[Lease], object], *, label: str = "", ttl: float | None = None,
+    ) -> None:
+        """Take part in a leader election, and call work(lease) in each term as the leader.
+
+        The term ends when lease.step_down is set, and lease.check() then raises. Python cannot
+        interrupt work, so the call waits for it, discards its error, releases the lock, and campaigns
+        again. It also keeps campaigning while no agent is available.
+
+        The call returns, or raises the error of work, if work ends within its term. It also ends with
+        KeyboardInterrupt, SystemExit and the exit of the interpreter. label and ttl are as in lock().
+        """
+        check_work(work)
+        campaign(self.lock(name, label=label, ttl=ttl), work)
 
     def watch(self, name: str) -> Iterator[list[Holder]]:
         """Yield the holders of a lock now, and after each change. The list is empty if it is free.
@@ -186,7 +210,7 @@ def _attempt(lock: Lock, job: Callable[[Lease], object], give_up_at: float) -> b
             if error._warning:
                 log.warning("%s", error._warning)
             return False
-        was_paused = isinstance(error, LockNotOwnedError) and error.reason != "forced"
+        was_paused = isinstance(error, LockNotOwnedError) and error.reason not in ("forced", "overdue")
         if started or not was_paused or now() >= give_up_at:
             raise
         return None
@@ -194,11 +218,18 @@ def _attempt(lock: Lock, job: Callable[[Lease], object], give_up_at: float) -> b
 
 
 def _run_job(lease: Lease, job: Callable[[Lease], object]) -> None:
+    """Call the job. Unless it succeeds, record its failure and raise that."""
     try:
-        result = job(lease)
-        if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError("the job has returned an awaitable or a generator, so its work has not "
-                            "run: pass a plain function")
+        try:
+            run_work(job, lease)
+        finally:
+            loss = lease._session.confirm()
+            lease._session.overdue_at = math.inf  # The limit does not apply to the recording.
+        if loss and loss.reason == "overdue":
+            raise loss
+        if not loss and lease._session.step_down.was_seen:
+            raise LockError(f"the job {lease.name!r} was asked to stop, and may have returned early, "
+                            "so its run counts as failed", "not_recorded")
     except BaseException as error:
         failure = {"state": "failed", "detail": _describe(error), "now": wall_clock()}
         with contextlib.suppress(LockError):  # The attempt counts as failed in any case.
@@ -219,6 +250,8 @@ def _record_success(lease: Lease) -> None:
 
 def _describe(error: BaseException) -> str:
     """Describe a failure to all members, without the arguments of a command."""
+    if isinstance(error, LockError) and error.code in ("canceled", "not_recorded"):
+        return "asked to stop"
     if isinstance(error, subprocess.CalledProcessError):
         return f"CalledProcessError({error.returncode})"
     return "TimeoutExpired" if isinstance(error, subprocess.TimeoutExpired) else repr(error)[:80]
@@ -247,24 +280,3 @@ def _record_result(lease: Lease, result: dict[str, str], patience: float) -> Non
             if time_left() <= 0:
                 raise
         pause = min(2 * pause, 1.0)
-
-
-def _with_zone(period: str) -> str:
-    """Append the machine's time zone, so that a day with a change of the clock is one period."""
-    if len(period.split()) not in (1, 5) or period.lower() == "ever":  # A cron expression has five fields.
-        return period
-    with contextlib.suppress(OSError, ValueError, LookupError):
-        path = os.environ.get("TZ", "").lstrip(":") or os.readlink("/etc/localtime")
-        zone = path.rpartition("zoneinfo/")[2]
-        local = datetime.now().astimezone()
-        if local.astimezone(zoneinfo.ZoneInfo(zone)).utcoffset() == local.utcoffset():
-            return f"{period} {zone}"
-    return period
-
-
-def _scheduler_zones(period: str) -> list[str]:
-    """Return the other time zones in which cron may have read the schedule of this process."""
-    zones = [os.environ.get("CRON_TZ", "").lstrip(":")]
-    with contextlib.suppress(OSError):
-        zones.append(os.readlink("/etc/localtime").rpartition("zoneinfo/")[2])
-    return [zone for zone in zones if zone and period != "ever" and zone not in period.split()]

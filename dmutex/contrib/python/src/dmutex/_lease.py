@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import collections
-import itertools
+import inspect
 import math
 import threading
 from collections.abc import Callable
@@ -29,7 +29,7 @@ class Lease:
 
     step_down is set when the holder should finish its work and release the lock: an operator has
     asked for it, the agent is shutting down, the interpreter is exiting, or the lease is lost. It
-    confirms the lease in the same way.
+    confirms the lease in the same way. It is also set before the release.
     """
 
     def __init__(self, session: Session) -> None:
@@ -38,7 +38,7 @@ class Lease:
         self.step_down: threading.Event = session.step_down
         self._session = session
         self._storing: collections.deque[Task] = collections.deque()  # Only the first one runs.
-        self._sequence = itertools.count(1)
+        self._ends_at_step_down = False
 
     def __repr__(self) -> str:
         grant = self._session.grant
@@ -66,8 +66,15 @@ class Lease:
         """Raise LockNotOwnedError unless the lock is held now.
 
         It blocks only if the deadline has passed in a pause of the interpreter. The lease is then
-        renewed first, which takes 1 second at most.
+        renewed first, which takes 1 second at most. Under once and lead, it also raises LockError with
+        the code "canceled" if step_down is set.
         """
+        self._check_held()
+        if self._ends_at_step_down and self.step_down.is_set():
+            self._check_held()
+            raise LockError(f"the holder of {self.name!r} was asked to step down", "canceled")
+
+    def _check_held(self) -> None:
         if error := self._session.confirm():
             raise error
 
@@ -114,13 +121,13 @@ class Lease:
                 if self._storing:
                     self._storing[0].wake()
 
-        self.check()
+        self._check_held()
         try:
             return run(main)
         except LockNotOwnedError:
             raise
         except LockError:
-            self.check()
+            self._check_held()
             raise
 
     async def _send(self, request: str, body: object, overall: Limit) -> dict[str, Any]:
@@ -130,10 +137,8 @@ class Lease:
         try:
             while True:
                 limit = task.after(ATTEMPT_TIMEOUT, overall.is_over, STEP)
-                headers = (f"Lease-Secret: {session.grant['secret']}\r\n"
-                           f"Lease-Sequence: {next(self._sequence)}\r\n")
                 try:
-                    return await session.send(connection, request, body, limit, headers)
+                    return await session.send(connection, request, body, limit, session.storage_headers())
                 except LockNotOwnedError as error:
                     if not session.is_ending():
                         session.lose(error)
@@ -146,3 +151,17 @@ class Lease:
                         raise
         finally:
             connection.park()
+
+
+def check_work(work: object) -> None:
+    if inspect.iscoroutinefunction(work) or not callable(work):
+        raise TypeError("the work must be a plain function that takes the lease")
+
+
+def run_work(work: Callable[[Lease], object], lease: Lease) -> None:
+    """Call the function of a job or a leader, whose checks then obey a request to step down."""
+    lease._ends_at_step_down = True
+    result = work(lease)
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the function has returned an awaitable or a generator, so its work has not "
+                        "run: pass a plain function")

@@ -86,12 +86,14 @@ class Lock:
     """
 
     def __init__(
-        self, agents: Agents, name: str, options: dict[str, Any], timeout: float | None
+        self, agents: Agents, name: str, options: dict[str, Any], timeout: float | None,
+        max_hold: float,
     ) -> None:
         lock_path(name)
         self.name = name
         self._agents = agents
         self._options = options
+        self._max_hold = max_hold
         self._timeout = seconds(timeout)
         self._timeout_note = timeout_note(self._timeout)
         self._agent_wait: float | None = None  # How long a job waits while no agent responds.
@@ -178,6 +180,7 @@ class Lock:
 
     async def __aenter__(self) -> Lease:
         session, block = self._prepare_block(sys._getframe(1))
+        session.is_ordered = True
         try:
             session.start(session.main)
             await session.result_async()
@@ -273,6 +276,7 @@ class Lock:
                 log.warning('an enclosing "dmutex lock" holds %r, and locks are not reentrant: '
                             "remove one of the two", self.name)
         session = Session(self._agents, self.name, self._options, timeout, self._agent_wait, note)
+        session.max_hold = self._max_hold
         _started.set((*active, session))
         return session
 

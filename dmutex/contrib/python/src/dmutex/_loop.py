@@ -265,7 +265,8 @@ class Loop:
         self.offloaded: dict[object, _Offloaded] = {}
         self.sentinels: dict[object, Task] = {}  # For each agent, the waiter that watches it.
         self.admissions: dict[object, Any] = {}  # The Admission of each agent.
-        self.batches: dict[object, Any] = {}  # The Batches of each agent and TTL.
+        self.batches: dict[object, Any] = {}  # The Batches of each agent, TTL and API token.
+        self.lines: dict[object, Any] = {}  # For each lock, the calls that must keep their order.
         self.pool: Any = None  # The task that keeps the idle connections, if there are any.
         self.exiting: object = None  # The thread that runs the exit handlers, if others still run.
         self._mailbox = Mailbox()
@@ -354,6 +355,7 @@ class Loop:
                 coroutine.close()
             task.abort(LockError(f"the background thread of dmutex has failed: {cause!r}"))
         self.batches.clear()
+        self.lines.clear()
         self._urgent.clear()
         self._ready.clear()
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import itertools
 import math
 import os
 import secrets
@@ -19,14 +20,17 @@ from typing import Any
 from ._admission import Admission
 from ._agents import (
     LONG_POLL, MAX_WAIT, POLL_SLACK, POLL_TIMEOUT, SHORT_POLL, Agents, check_name, lock_path,
-    needs_watching, too_old,
+    needs_watching,
 )
 from ._batch import JOIN_TIME, MAX_PACE, Batch
+from ._caller import describe_process
 from ._connection import Agent, Connection
+from ._credentials import Pass
 from ._errors import (
     LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
 )
 from ._loop import STEP, Limit, Loop, Task, never
+from ._order import Ticket
 from ._waiting import (
     Event, cooperative_gate, current_caller, current_thread, native_gate, now, sleep, wall_clock,
 )
@@ -102,8 +106,15 @@ class Session(Task):
         self.held_until = 0.0  # The time of the latest attempt to renew, plus the TTL.
         self.is_forgotten = False  # The agent has crashed, but the members honor the deadline.
         self.is_unstarted = "job" in options  # The release removes the attempt of the job.
+        self.is_ordered = False  # The caller is an asyncio task, so its call has a place in an order.
+        self.api_pass = Pass()
+        self.max_hold = math.inf
+        self.overdue_at = math.inf  # When max_hold ends the lease.
         self.finished = Event()  # The request or the lease has been released.
 
+        self._process = describe_process(self.loop.pid)
+        self._ticket: Ticket | None = None
+        self._sequence = itertools.count(1)
         self._timeout = timeout
         self._agent_wait = agent_wait
         self._timeout_note = timeout_note
@@ -151,6 +162,8 @@ class Session(Task):
             if self.is_ending() or sys.is_finalizing():
                 return LockNotOwnedError(f"the lock {self.lock_name!r} was released",
                                          reason="released")
+            if self._end_if_overdue():
+                continue
             if now() < self.validity.deadline:
                 return None
             # A busy interpreter can starve the background thread, so the caller ends the lease.
@@ -170,6 +183,17 @@ class Session(Task):
             self.lost.set()
             self.step_down.set()
 
+    def _end_if_overdue(self) -> bool:
+        if now() < self.overdue_at:
+            return False
+        self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost, because it was held for longer "
+                                    f"than max_hold ({self.max_hold:g} s)", reason="overdue"))
+        return True
+
+    def storage_headers(self) -> str:
+        """Return the headers of the next call for the value or the job."""
+        return f"Lease-Secret: {self.grant['secret']}\r\nLease-Sequence: {next(self._sequence)}\r\n"
+
     def abort(self, error: LockError) -> None:
         if hasattr(self, "connection"):
             self.connection.close()
@@ -179,7 +203,7 @@ class Session(Task):
 
     async def main(self) -> None:
         try:
-            await self.agents.try_each(self, self._acquire_at, self._retry_deadline)
+            await self._acquire()
         except Exception as error:
             is_busy = isinstance(error, LockTimeoutError)
             if is_busy or (isinstance(error, UnavailableError) and not self._wait_left()):
@@ -189,10 +213,23 @@ class Session(Task):
             await self._fail(error)
         else:
             self.connection.park()
+            self.overdue_at = now() + self.max_hold
             self.settle()
             await self._keep_renewing()
+            self.step_down.set()
             await self._release()
             self._finish()
+
+    async def _acquire(self) -> None:
+        if self.is_ordered:
+            kind = "shared" if self.options["shared"] else "slot" if self.options["limit"] > 1 else "exclusive"
+            self._ticket = Ticket(self, (self.agents, self.lock_name), kind)
+            await self._ticket.await_turn(self._wait_left())
+        try:
+            await self.agents.try_each(self, self._acquire_at, self._retry_deadline)
+        finally:
+            if self._ticket:
+                self._ticket.leave()
 
     def _finish(self) -> None:
         if hasattr(self, "connection"):
@@ -211,11 +248,13 @@ class Session(Task):
         return await self.send(self.connection, f"POST {self.path}/{call}", body, limit)
 
     async def send(
-        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = ""
+        self, connection: Connection, request: str, body: object, limit: Limit, headers: str = "",
+        api_pass: Pass | None = None,
     ) -> dict[str, Any]:
         """Like Agents.call, for a call that must reach the same agent as the earlier ones."""
         try:
-            response = await self.agents.call(connection, request, body, limit, headers)
+            response = await self.agents.call(
+                connection, request, body, limit, headers, api_pass or self.api_pass)
         except LockError:
             await self._reject_balancer(connection, limit)
             raise
@@ -233,6 +272,7 @@ class Session(Task):
     async def _acquire_at(self, agent: Agent, several: bool) -> None:
         self.connection = Connection(self.loop, agent)
         self._waits_at = agent
+        self.api_pass = Pass()
         try:
             if "job" in self.options:  # Behind a load balancer, its result could not be recorded.
                 await self.agents.check_once(agent, self.path, self.after(CALL_TIMEOUT, self.is_ending))
@@ -261,6 +301,8 @@ class Session(Task):
         while not overdue.is_over():
             try:
                 response = await self._poll(several)
+                if self._ticket and ("secret" in response or "holder" in response):
+                    self._ticket.note_queued()
                 if "secret" in response:
                     if await self._adopt(response):
                         return
@@ -335,7 +377,7 @@ class Session(Task):
         began, sent = self.clock, now()
         answered = False
         try:
-            response = await self._request_lock(SHORT_POLL, never, admission.is_crowded())
+            response = await self._request_lock(SHORT_POLL, never, admission.is_crowded() or self.is_ordered)
             answered = not response.get("overloaded")
             self._queued_at = agent
             return response
@@ -355,7 +397,7 @@ class Session(Task):
         wait = min(self._wait_left(), MAX_WAIT)
         limit = min(poll + POLL_SLACK, wait + CALL_TIMEOUT) if self._timeout else POLL_TIMEOUT
         body = dict(self.options, secret=self._request, wait_ms=int(wait * 1000),
-                    poll_ms=int(poll * 1000))
+                    poll_ms=int(poll * 1000), process=self._process)
         if "job" in body:  # The agent may begin the job after the wait has ended.
             body.update(job=dict(body["job"], now=wall_clock()),
                         poll_ms=int(min(poll, limit - CALL_TIMEOUT / 2) * 1000))
@@ -385,8 +427,6 @@ class Session(Task):
         self.grant = grant
         self._grantor = self.agents.name_at(self.connection.agent)
         check_name(self.lock_name, grant)
-        if "extension_ms" not in grant and self._shares_renewals():
-            raise too_old(self.connection.agent, "renew several leases of one process")
         self.urgent = True
         self.validity = _Validity()
         began = self.clock
@@ -410,11 +450,6 @@ class Session(Task):
             return now() < self.validity.deadline
         self._note_late_renewal(took)
         return False
-
-    def _shares_renewals(self) -> bool:
-        key = (self.agents, self.connection.agent, self.ttl)
-        held = [s for s in _sessions(self.loop) if s.validity.deadline and not s.must_stop()]
-        return any(s is not self and (s.agents, s.connection.agent, s.ttl) == key for s in held)
 
     def _accepts_stale_grant(self) -> bool:
         """Report whether the caller receives a new lease, although its renewal has failed.
@@ -445,8 +480,7 @@ class Session(Task):
         self._request = ""
 
     def _release_body(self, secret: str) -> dict[str, Any]:
-        """Omit what is false, because an agent refuses a field of a later version."""
-        return {"secret": secret, "unstarted": True} if self.is_unstarted else {"secret": secret}
+        return {"secret": secret, "unstarted": self.is_unstarted}
 
     async def _renew(self) -> None:
         sent = now()
@@ -473,7 +507,7 @@ class Session(Task):
         else:
             self.is_forgotten = isinstance(result, LockNotOwnedError)
             self._note_failure(result)
-        if self.loss or self.abandoned():
+        if self._end_if_overdue() or self.loss or self.abandoned():
             self.wake()
 
     def _update(self, response: dict[str, Any], sent: float, started: float) -> None:
@@ -498,22 +532,42 @@ class Session(Task):
         return self.validity.is_over(reading, self._timer.clock, self.held_until)
 
     def must_stop(self) -> bool:
-        return self.is_ending() or self.loss is not None or self._has_expired()
+        return self._end_if_overdue() or self.is_ending() or self.loss is not None or self._has_expired()
 
     async def _keep_renewing(self) -> None:
         await self.after(min(JOIN_TIME, self.ttl / 64), self.must_stop).sleep()
-        if not self.must_stop():
-            batch = Batch.join(self)
-            self.validity.shift(batch.clock - self.clock)
-            self._timer = batch
-            await self.after(math.inf, self.must_stop).sleep()
-            batch.leave(self)
-            self.validity.shift(self.clock - batch.clock)
-            self._timer = self
+        while not self.must_stop():
+            await self._renew_in_batch()
+        if self.loss and self.loss.reason == "overdue" and "job" in self.options and not self.is_unstarted:
+            await self._record_overdue_job()
         if not self.is_ending():
             self._expire(self._failure)
         # The work may still be running, so the lock must not be released yet.
         await self.after(self.ttl, self.is_ending, ABANDON_TIME).sleep()
+
+    async def _renew_in_batch(self) -> None:
+        """Stay in a batch until the lease must stop, or needs another API token."""
+        batch = Batch.join(self)
+        self.validity.shift(batch.clock - self.clock)
+        self._timer = batch
+        await self.after(
+            self.overdue_at - now(), lambda: self.must_stop() or self.api_pass.token != batch.token).sleep()
+        batch.leave(self)
+        self.validity.shift(self.clock - batch.clock)
+        self._timer = self
+
+    async def _record_overdue_job(self) -> None:
+        """The agent keeps the lock for one more TTL, in which a job that hangs can still get its result."""
+        while True:
+            result = {"state": "failed", "detail": "stopped after max_hold", "final": True, "now": wall_clock()}
+            try:
+                await self.send(self.connection, f"POST {self.path}/finish", result, self.after(POLL_TIMEOUT),
+                                self.storage_headers())
+                return
+            except LockError as error:
+                if error.code in ("not_held", "bad_request") or now() >= self.validity.deadline:
+                    return
+            await self.after(STEP).sleep()
 
     def _expire(self, cause: object) -> None:
         self.lose(LockNotOwnedError(f"the lock {self.lock_name!r} was lost, because its lease was "
@@ -551,9 +605,11 @@ class _LossEvent(Event):
     def __init__(self, session: Session) -> None:
         super().__init__()
         self._session = session
+        self.was_seen = False  # The holder has learned that the event is set.
 
     def is_set(self) -> bool:
         if super().is_set():
+            self.was_seen = True
             return True
         error = self._session.confirm()
         return error is not None and error.reason != "released"
@@ -563,7 +619,8 @@ class _LossEvent(Event):
         while not self.is_set():
             if now() >= end:
                 return False
-            deadline = math.inf if self._session.is_ending() else self._session.validity.deadline
+            session = self._session
+            deadline = math.inf if session.is_ending() else min(session.validity.deadline, session.overdue_at)
             super().wait(min(end, deadline) - now())
         return True
 
