@@ -1,6 +1,5 @@
-// The addresses of the agents, and the credentials that may be sent to them.
+// The addresses of the agents.
 import { lookup } from "node:dns/promises";
-import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import type { ClientOptions } from "./options.ts";
@@ -19,29 +18,39 @@ const isLoopback = (ip: string): boolean => isIP(ip) > 0 && /^(127\.|0\.0\.0\.0$
 
 function isOwn(ip: string): boolean {
   try {
-    return Object.values(networkInterfaces()).flat().some((own) => own?.address === ip);
-  } catch { // A sandbox may forbid the question.
+    return Object.values(networkInterfaces())
+      .flat()
+      .some((own) => own?.address === ip);
+  } catch {
+    // A sandbox may forbid the question.
     return false;
   }
 }
 
 /** Validates the setting api. The empty string stands for the agent on this machine. */
 export function parseAddresses({ api, token, tokenFile, caFile }: Required<ClientOptions>): (string | URL)[] {
-  const items = (api ? api.split(",") : []).map((text) => text.trim()).map((item) => {
-    if (item.startsWith("/") && Buffer.byteLength(item) <= 100) return item;
-    if (item.includes("@")) throw new TypeError("the agent's address must have no password: use an API token instead");
-    const hasScheme = /^https?:\/\//.test(item);
-    const url = URL.parse(hasScheme ? item : `${caFile ? "https" : "http"}://${item.replace(/^:/, "127.0.0.1:")}`);
-    if (!url || url.search || url.hash || !(hasScheme || /^[^/]*:\d+$/.test(item))) {
-      throw new TypeError(`the agent's address ${JSON.stringify(item)} is invalid: use host:port, ` +
-        "https://host[:port][/path], or the absolute path of a socket with at most 100 bytes");
-    }
-    if ((token || tokenFile) && !hasScheme && !caFile && !isLoopback(hostOf(url))) {
-      throw new TypeError(`the API token would be sent unencrypted to ${item}: write https://${item}, ` +
-        `or http://${item} if you trust that network and all users of that machine`);
-    }
-    return url;
-  });
+  const items = (api ? api.split(",") : [])
+    .map((text) => text.trim())
+    .map((item) => {
+      if (item.startsWith("/") && Buffer.byteLength(item) <= 100) return item;
+      if (item.includes("@"))
+        throw new TypeError("the agent's address must have no password: use an API token instead");
+      const hasScheme = /^https?:\/\//.test(item);
+      const url = URL.parse(hasScheme ? item : `${caFile ? "https" : "http"}://${item.replace(/^:/, "127.0.0.1:")}`);
+      if (!url || url.search || url.hash || !(hasScheme || /^[^/]*:\d+$/.test(item))) {
+        throw new TypeError(
+          `the agent's address ${JSON.stringify(item)} is invalid: use host:port, ` +
+            "https://host[:port][/path], or the absolute path of a socket with at most 100 bytes",
+        );
+      }
+      if ((token || tokenFile) && !hasScheme && !caFile && !isLoopback(hostOf(url))) {
+        throw new TypeError(
+          `the API token would be sent unencrypted to ${item}: write https://${item}, ` +
+            `or http://${item} if you trust that network and all users of that machine`,
+        );
+      }
+      return url;
+    });
   if (new Set(items.filter((item) => item instanceof URL).map((url) => url.protocol)).size > 1) {
     throw new TypeError("only some of the agents' addresses use TLS: write https:// before each one");
   }
@@ -51,40 +60,19 @@ export function parseAddresses({ api, token, tokenFile, caFile }: Required<Clien
 /** Looks up the agents. A socket replaces this machine's ports, which any of its users could take. */
 export async function resolveAddresses(items: (string | URL)[]): Promise<Address[]> {
   if (items.length === 0) items = parseAddresses({ api: defaultAddress(), token: "", tokenFile: "", caFile: "" });
-  const found = await Promise.all(items.map(async (url): Promise<Address[]> => {
-    if (typeof url === "string") return [{ text: url, isLocal: true }];
-    const answers = await lookup(hostOf(url), { all: true }).catch(() => []);
-    return answers.map(({ address: ip }) => {
-      const text = url.href.replace(/\/$/, "") + (ip === hostOf(url) ? "" : ` (${ip})`);
-      return { text, url, ip, isLocal: isLoopback(ip) || isOwn(ip) };
-    });
-  }));
+  const found = await Promise.all(
+    items.map(async (url): Promise<Address[]> => {
+      if (typeof url === "string") return [{ text: url, isLocal: true }];
+      const answers = await lookup(hostOf(url), { all: true }).catch(() => []);
+      return answers.map(({ address: ip }) => {
+        const text = url.href.replace(/\/$/, "") + (ip === hostOf(url) ? "" : ` (${ip})`);
+        return { text, url, ip, isLocal: isLoopback(ip) || isOwn(ip) };
+      });
+    }),
+  );
   const hasSocket = items.some((item) => typeof item === "string");
-  return found.flat().filter((at) => !(hasSocket && at.url && at.isLocal)).slice(0, 64);
-}
-
-export interface Credentials {
-  token: string;
-  ca?: string;
-}
-
-export function readCredentials({ token, tokenFile, caFile }: Required<ClientOptions>): Credentials {
-  const lines = (tokenFile ? read(tokenFile, "DMUTEX_API_TOKEN_FILE") : token).split("\n").map((line) => line.trim());
-  const first = lines.find((line) => line && !line.startsWith("#")) ?? "";
-  if ((token || tokenFile) && !/^[!-~]{1,2048}$/.test(first)) {
-    throw new TypeError('the API token is empty or invalid: create one with "dmutex keygen"');
-  }
-  const ca = caFile ? read(caFile, "DMUTEX_API_CA_FILE") : undefined;
-  if (ca?.includes("CERTIFICATE-----") === false) { // With an empty text, Node.js would trust the system's CAs.
-    throw new TypeError(`${caFile} has no certificate: put the CA of the agents there, in PEM`);
-  }
-  return { token: first, ca };
-}
-
-function read(path: string, variable: string): string {
-  try {
-    return readFileSync(path, "utf8");
-  } catch (cause) {
-    throw new TypeError(`cannot read ${path} (${cause}): check ${variable} or its option`, { cause });
-  }
+  return found
+    .flat()
+    .filter((at) => !(hasSocket && at.url && at.isLocal))
+    .slice(0, 64);
 }

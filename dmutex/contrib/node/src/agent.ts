@@ -1,11 +1,14 @@
 // Single HTTP calls to one agent. docs/reference/HTTP-REFERENCE.md describes the fields.
 import * as http from "node:http";
-import * as https from "node:https";
+import type { RequestOptions } from "node:https";
 import { isIP } from "node:net";
-import type { Address, Credentials } from "./address.ts";
+import type { SecureContext } from "node:tls";
+import type { Address } from "./address.ts";
+import { now } from "./clock.ts";
+import { CredentialFiles, type Credentials, type Pass, type Sources, trust } from "./credentials.ts";
 import { hasCode, LockError } from "./errors.ts";
 import { checkPath, refusal } from "./socket.ts";
-import { Gates, now, setLimit } from "./waiting.ts";
+import { Gates, setLimit } from "./waiting.ts";
 
 /** The body of a response. */
 export type Reply = Record<string, any>;
@@ -21,24 +24,38 @@ export interface Call {
   signal?: AbortSignal;
   /** Renewals have connections of their own, which no flood of other calls can take. */
   isRenewal?: boolean;
+  /** The API token of the call. It is replaced only if the agent refuses it, and accepts another one. */
+  pass?: Pass;
 }
 
-export const UPGRADE = "the agent is too old: upgrade the agents before their callers, and roll the callers back first";
+/** An agent in a form that another thread can receive. */
+export interface Route {
+  address: Omit<Address, "url">;
+  url?: string;
+  sources: Sources;
+  accepted: Credentials;
+}
+
 const MAX_RESPONSE_BYTES = 1 << 20;
 
 export const lockPath = (name: string): string => `/v1/locks/${encodeURIComponent(name).replaceAll(".", "%2E")}`;
 
 export function checkName(name: string, reply: Reply): void {
   if ((reply.lock ?? name) === name) return;
-  throw new LockError("bad_request", `a proxy has changed the lock name ${JSON.stringify(name)} to ` +
-    `${JSON.stringify(reply.lock)}: make it pass the path without decoding it`);
+  throw new LockError(
+    "bad_request",
+    `a proxy has changed the lock name ${JSON.stringify(name)} to ` +
+      `${JSON.stringify(reply.lock)}: make it pass the path without decoding it`,
+  );
 }
 
 export function errorOf({ code, message = code, reason, warning }: Reply): LockError {
   if (code === "skipped" && warning) process.emitWarning(warning, "LockWarning");
   const cure = code === "unauthorized" ? "; set DMUTEX_API_TOKEN_FILE or DMUTEX_API_TOKEN" : "";
-  return new LockError(code, /field "job" is unknown/.test(message) ? UPGRADE : message + cure, { reason });
+  return new LockError(code, message + cure, { reason });
 }
+
+export const refusesToken = (error: unknown): boolean => hasCode(error, "unauthorized", "permission_denied");
 
 export class Agent {
   readonly address: Address;
@@ -46,14 +63,17 @@ export class Agent {
   readonly gates = new Gates();
   failedAt = -Infinity;
   respondedAt = -Infinity;
-  #credentials: (reload?: boolean) => Credentials;
+  readonly files: CredentialFiles;
+  #accepted: Credentials; // During a rotation, this agent may lag behind the files and the other agents.
+  #trusted?: { ca: string | undefined; context: SecureContext };
   #pools: http.Agent[];
   #node = { name: "", since: -Infinity, changes: 0 }; // The node that has last responded at the address.
 
-  constructor(address: Address, credentials: (reload?: boolean) => Credentials) {
+  constructor(address: Address, files: CredentialFiles) {
     this.address = address;
-    this.#credentials = credentials;
-    const Base = address.url?.protocol === "https:" ? https.Agent : http.Agent;
+    this.files = files;
+    this.#accepted = files.latest;
+    const Base = address.url?.protocol === "https:" ? process.getBuiltinModule("node:https").Agent : http.Agent;
     class Pool extends Base {
       override createConnection(...args: Parameters<http.Agent["createConnection"]>) {
         if (!address.url) checkPath(address.text);
@@ -64,13 +84,32 @@ export class Agent {
     this.#pools = [0, 1].map(() => new Pool({ keepAlive: true, timeout: 4000, maxFreeSockets: 128 }));
   }
 
+  static at({ address, url, sources, accepted }: Route): Agent {
+    return new Agent(
+      { ...address, url: url ? new URL(url) : undefined },
+      new CredentialFiles(sources, () => {}, accepted),
+    );
+  }
+
+  route(): Route {
+    const { url, ...address } = this.address;
+    return { address, url: url?.href, sources: this.files.sources, accepted: this.#accepted };
+  }
+
   /** Returns a response with status 200 or 202, and throws any other. Each call may be repeated. */
   async call(path: string, call: Call): Promise<Reply> {
-    try {
-      return await this.#send(path, call, this.#credentials());
-    } catch (error) {
-      if (!hasCode(error, "unauthorized", "permission_denied", "tls")) throw error;
-      return await this.#send(path, call, this.#credentials(true)); // The files may have been replaced.
+    const first = { ca: this.#accepted.ca, token: call.pass?.token ?? this.#accepted.token };
+    for (let tried: Credentials = first; ;) {
+      try {
+        const reply = await this.#send(path, call, tried);
+        if (tried !== first) this.#accepted = tried;
+        if (call.pass) call.pass.token = tried.token;
+        return reply;
+      } catch (error) {
+        const part = refusesToken(error) ? "token" : hasCode(error, "tls") ? "ca" : undefined;
+        if (!part || this.files.reload()[part] === tried[part]) throw error;
+        tried = { ...tried, [part]: this.files.latest[part] };
+      }
     }
   }
 
@@ -88,7 +127,10 @@ export class Agent {
     try {
       request = http.request(this.#options(path, call, credentials), (response) => {
         let text = "";
-        response.setEncoding("utf8").on("error", reject).on("end", () => resolve([response, text]));
+        response
+          .setEncoding("utf8")
+          .on("error", reject)
+          .on("end", () => resolve([response, text]));
         response.on("data", (part: string) => (text += part).length > MAX_RESPONSE_BYTES && abort());
       });
       request.on("error", reject).end(call.body && JSON.stringify(call.body));
@@ -106,7 +148,7 @@ export class Agent {
     return this.#send(path, call, credentials);
   }
 
-  #options(path: string, call: Call, { token, ca }: Credentials): https.RequestOptions {
+  #options(path: string, call: Call, { token, ca }: Credentials): RequestOptions & { secureContext?: SecureContext } {
     const { url, ip, text } = this.address;
     const authorization = token && { authorization: `Bearer ${token}` };
     const headers = { host: url?.host ?? "localhost", ...call.headers, ...authorization };
@@ -115,8 +157,10 @@ export class Agent {
     const { protocol, port, hostname, pathname } = url;
     const plain = { ...common, protocol, port, host: ip, path: pathname.replace(/\/$/, "") + path };
     if (protocol === "http:") return plain;
+    if (!this.#trusted || this.#trusted.ca !== ca) this.#trusted = { ca, context: trust(ca) };
     // A flooded agent serves a handshake with these protocols before those of other programs.
-    const tls = { ca, rejectUnauthorized: true, ALPNProtocols: ["http/1.1", "dmutex-client"] };
+    const ALPNProtocols = ["http/1.1", "dmutex-client"];
+    const tls = { secureContext: this.#trusted.context, rejectUnauthorized: true, ALPNProtocols };
     return { ...plain, ...tls, servername: isIP(hostname) || hostname.startsWith("[") ? "" : hostname };
   }
 
@@ -133,8 +177,11 @@ export class Agent {
       this.#node = { name: headers["agent-name"], since: now(), changes: now() - since < 60_000 ? changes + 1 : 0 };
     }
     if (this.#node.changes >= 3 && now() - this.#node.since < 60_000 && reply.secret) {
-      throw new LockError("bad_request", `${this.address.text} is a load balancer, but a lease must stay with ` +
-        "one agent: list the address of each agent instead, separated by commas");
+      throw new LockError(
+        "bad_request",
+        `${this.address.text} is a load balancer, but a lease must stay with ` +
+          "one agent: list the address of each agent instead, separated by commas",
+      );
     }
     if (statusCode !== 200 && statusCode !== 202) throw errorOf(reply);
     return reply;
@@ -143,11 +190,22 @@ export class Agent {
   #explain(cause: NodeJS.ErrnoException): LockError {
     const { text, url } = this.address;
     if (/CERT|SSL|TLS|SIGNATURE|ISSUER|EPROTO/.test(cause.code ?? "")) {
-      return new LockError("tls", `TLS with the agent at ${text} has failed (${cause.message.trim()}): set ` +
-        "DMUTEX_API_CA_FILE to its CA, or write http:// before its address if it has no certificate", { cause });
+      return new LockError(
+        "tls",
+        `TLS with the agent at ${text} has failed (${cause.message.trim()}): set ` +
+          "DMUTEX_API_CA_FILE to its CA, or write http:// before its address if it has no certificate",
+        { cause },
+      );
     }
     const denied = url ? undefined : refusal(text, cause);
-    return denied ?? new LockError("no_agent", `no agent answers at ${text} (${cause.code ?? cause.message}): ` +
-      'start one, for example with "dmutex agent --dev", or set DMUTEX_API to its address', { cause });
+    return (
+      denied ??
+      new LockError(
+        "no_agent",
+        `no agent answers at ${text} (${cause.code ?? cause.message}): ` +
+          'start one, for example with "dmutex agent --dev", or set DMUTEX_API to its address',
+        { cause },
+      )
+    );
   }
 }

@@ -1,10 +1,14 @@
 // The agents of one cluster: which of them receives a call, and when a failed call is repeated.
-import { type Credentials, parseAddresses, readCredentials, resolveAddresses } from "./address.ts";
+import { parseAddresses, resolveAddresses } from "./address.ts";
 import { Agent } from "./agent.ts";
+import { describeCaller } from "./caller.ts";
+import { now } from "./clock.ts";
+import { CredentialFiles } from "./credentials.ts";
 import { hasCode, isTemporary, LockError } from "./errors.ts";
 import type { ClientOptions } from "./options.ts";
+import { Order } from "./order.ts";
 import { Renewals } from "./renewals.ts";
-import { Gates, now, type Place, sleep, STEP, until } from "./waiting.ts";
+import { Gates, type Place, sleep, STEP, until } from "./waiting.ts";
 
 /** How many calls of one kind may await their first response. Further ones wait in this process. */
 export const MAX_CALLS = 128;
@@ -31,12 +35,19 @@ export interface Turn {
 
 const rank = (agent: Agent): number => (now() - agent.failedAt < 30_000 ? 2 : 0) + Number(!agent.address.isLocal);
 
+function crowdError(): LockError {
+  const cure = "wait longer, or make fewer calls at a time";
+  return new LockError("overloaded", `too many earlier calls of this process await their agent: ${cure}`);
+}
+
 export class Cluster {
   readonly gates = new Gates();
+  readonly order = new Order();
   readonly renewals = new Renewals();
+  readonly caller = describeCaller();
   #settings: Required<ClientOptions>;
   #items: (string | URL)[];
-  #credentials: Credentials;
+  #files: CredentialFiles;
   #agents: Agent[] = [];
   #lookup?: Promise<void>;
   #lookedUpAt = -Infinity;
@@ -48,7 +59,7 @@ export class Cluster {
   constructor(settings: Required<ClientOptions>) {
     this.#settings = settings;
     this.#items = parseAddresses(settings);
-    this.#credentials = readCredentials(settings);
+    this.#files = new CredentialFiles(settings, (text) => this.warn(text));
   }
 
   warn(text: string | undefined): void {
@@ -58,10 +69,10 @@ export class Cluster {
   /** Calls use with one agent after the other, until one is available. Each is tried at least once. */
   async each<T>(kind: string, patience: Patience, use: (turn: Turn) => Promise<T>): Promise<T> {
     const { began = now(), end, silence, signal } = patience;
-    for (let pause = STEP; ; pause = Math.min(2 * pause, 400)) { // A waiter has 500 ms to return after a restart.
+    for (let pause = STEP; ; pause = Math.min(2 * pause, 400)) {
+      // A waiter has 500 ms to return after a restart.
       using place = await this.gates.enter(kind, MAX_CALLS, Math.max(end, began + 3000), signal);
-      if (!place) throw this.#failure ?? new LockError("overloaded", "too many earlier calls of this process " +
-        "await their agent: wait longer, or make fewer calls at a time");
+      if (!place) throw this.#failure ?? crowdError();
       const failure = await this.#round(place, signal, use);
       if (!(failure instanceof LockError)) return failure.result;
       const respondedAt = this.#noteResponses();
@@ -113,7 +124,7 @@ export class Cluster {
     const isFound = (agent: Agent): boolean => found.some((at) => at.text === agent.address.text);
     const kept = this.#agents.filter((agent) => found.length === 0 || isFound(agent));
     for (const at of found.filter(({ text }) => !kept.some((agent) => agent.address.text === text))) {
-      kept.splice(Math.random() * (kept.length + 1), 0, new Agent(at, (reload) => this.#currentCredentials(reload)));
+      kept.splice(Math.random() * (kept.length + 1), 0, new Agent(at, this.#files));
     }
     this.#noteResponses();
     this.#agents = kept;
@@ -123,14 +134,5 @@ export class Cluster {
   /** Returns when any agent has last responded. */
   #noteResponses(): number {
     return (this.#respondedAt = Math.max(this.#respondedAt, ...this.#agents.map((agent) => agent.respondedAt)));
-  }
-
-  #currentCredentials(reload = false): Credentials {
-    try {
-      if (reload) this.#credentials = readCredentials(this.#settings);
-    } catch (error) { // A file may be missing while it is replaced, so its previous content remains in use.
-      this.warn((error as Error).message);
-    }
-    return this.#credentials;
   }
 }

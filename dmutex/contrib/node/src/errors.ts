@@ -6,7 +6,11 @@ export class LockError extends Error {
   /** Why the lease has ended, if the code is `not_held`. */
   reason?: string;
 
-  constructor(code: string, message: string, { reason, ...options }: { reason?: string | undefined; cause?: unknown } = {}) {
+  constructor(
+    code: string,
+    message: string,
+    { reason, ...options }: { reason?: string | undefined; cause?: unknown } = {},
+  ) {
     super(message, options);
     this.code = code;
     if (reason) this.reason = reason;

@@ -2,13 +2,15 @@
 /// <reference types="node" preserve="true" />
 import { Acquisition, pollTime } from "./acquisition.ts";
 import { checkName, lockPath, type Reply } from "./agent.ts";
+import { now } from "./clock.ts";
 import { Cluster, SLACK } from "./cluster.ts";
-import { hasCode, LockError } from "./errors.ts";
+import { hasCode, isTemporary, LockError } from "./errors.ts";
+import type { HeldLease } from "./held.ts";
 import { jobField, runJob } from "./job.ts";
-import { internal, type Lease } from "./lease.ts";
+import type { Lease } from "./lease.ts";
 import { check, checkOptions, rules } from "./options.ts";
 import type { ClientOptions, JobOptions, LockOptions, Rule } from "./options.ts";
-import { now, sleep } from "./waiting.ts";
+import { sleep } from "./waiting.ts";
 
 export { LockError };
 export type { ClientOptions, JobOptions, Lease, LockOptions };
@@ -54,15 +56,14 @@ export class Client {
   /** Waits for the lock, calls work, releases the lock, and returns the result of work. */
   readonly lock = async <T>(name: string, ...rest: Rest<LockOptions, T>): Promise<T> => {
     const [options, work] = parse(name, rest, rules.lock);
-    return hold(await this.acquire(name, options), work);
+    return hold(await this.#acquire(name, options), work);
   };
 
   /** Waits for the lock. The caller must release the lease, for example with "await using". */
   readonly acquire = async (name: string, options: LockOptions = {}): Promise<Lease> => {
     check("the name", name, rules.name);
     checkOptions(options, rules.lock);
-    if (options.mode === "shared" && options.limit) throw new TypeError("a reader has no limit: omit one of the two");
-    return new Acquisition(this.#cluster, name, options).run();
+    return this.#acquire(name, options);
   };
 
   /** Runs a job under its lock, unless it has succeeded in this period on any host. Returns whether it has run. */
@@ -74,7 +75,6 @@ export class Client {
       if (!hasCode(error, "skipped")) throw error;
     });
     if (!lease) return false;
-    lease[internal].isUnstarted = true;
     await hold(lease, () => runJob(lease, job));
     return true;
   };
@@ -84,8 +84,9 @@ export class Client {
     const [options, work] = parse(name, rest, rules.lead);
     const { signal } = options;
     while (!options.signal?.aborted) {
-      const lease = await this.acquire(name, options).catch((error) => {
-        if (!signal?.aborted && !hasCode(error, "not_held")) throw error;
+      const lease = await this.#acquire(name, options).catch((error) => {
+        if (isTemporary(error)) this.#cluster.warn(`still retrying: ${error.message}`);
+        else if (!signal?.aborted && !hasCode(error, "not_held")) throw error;
       });
       if (lease && (await serveTerm(lease, work, signal))) return;
       await sleep(250, signal).catch(() => {}); // The other candidates go first.
@@ -103,18 +104,26 @@ export class Client {
   readonly peek = async (name: string): Promise<Buffer> => {
     check("the name", name, rules.name);
     const reply = await this.#cluster.each("peek", { end: now() + 1000 }, ({ agent }) =>
-      agent.call(`${lockPath(name)}/value`, { method: "GET", timeout: 3000, needs: "data" }));
+      agent.call(`${lockPath(name)}/value`, { method: "GET", timeout: 3000, needs: "data" }),
+    );
     checkName(name, reply);
     return Buffer.from(reply.data, "base64");
   };
 
+  #acquire(name: string, options: LockOptions): Promise<HeldLease> {
+    if (options.mode === "shared" && options.limit) throw new TypeError("a reader has no limit: omit one of the two");
+    return new Acquisition(this.#cluster, name, options).run();
+  }
+
   async *#watch(name: string, signal?: AbortSignal): AsyncGenerator<Holder[], void> {
-    for (let index = ""; ; ) {
-      const reply = await this.#cluster.each("watch", { end: Infinity, signal }, (turn) => {
-        if (index) turn.place[Symbol.dispose]();
-        const path = `${lockPath(name)}/holders?index=${encodeURIComponent(index)}&wait_ms=${pollTime(turn)}`;
-        return turn.agent.call(path, { method: "GET", timeout: pollTime(turn) + SLACK, signal, needs: "index" });
-      }).catch((error) => (signal?.aborted ? undefined : Promise.reject(error)));
+    for (let index = ""; ;) {
+      const reply = await this.#cluster
+        .each("watch", { end: Infinity, signal }, (turn) => {
+          if (index) turn.place[Symbol.dispose]();
+          const path = `${lockPath(name)}/holders?index=${encodeURIComponent(index)}&wait_ms=${pollTime(turn)}`;
+          return turn.agent.call(path, { method: "GET", timeout: pollTime(turn) + SLACK, signal, needs: "index" });
+        })
+        .catch((error) => (signal?.aborted ? undefined : Promise.reject(error)));
       if (!reply) return;
       if (reply.index === index) continue;
       checkName(name, reply);
@@ -143,23 +152,23 @@ function parse<O extends object, T>(name: string, rest: Rest<O, T>, known: Recor
 }
 
 /** Reports whether work has ended within its term. Its error is discarded after a loss or a request to step down. */
-async function serveTerm(lease: Lease, work: Work<unknown>, signal?: AbortSignal): Promise<boolean> {
-  const term = (lease[internal].term = AbortSignal.any(signal ? [lease.stepDown, signal] : [lease.stepDown]));
+async function serveTerm(lease: HeldLease, work: Work<unknown>, signal?: AbortSignal): Promise<boolean> {
+  const term = lease.beginTerm(signal);
   let hasResigned = false;
   try {
     await hold(lease, () => Promise.try(work, lease).finally(() => (hasResigned = !lease.signal.aborted)));
   } catch (error) {
-    const isAbort = error === term.reason || (error instanceof Error && error.cause === term.reason);
+    const isAbort = error === term.reason || (Error.isError(error) && error.cause === term.reason);
     if (hasResigned || (signal?.aborted && !isAbort && !hasCode(error, "not_held"))) throw error;
   }
   return hasResigned;
 }
 
 /** Runs work and releases the lease. A loss replaces any error of the work, which becomes its cause. */
-async function hold<T>(lease: Lease, work: Work<T>): Promise<T> {
+async function hold<T>(lease: HeldLease, work: Work<T>): Promise<T> {
   let result: T;
   try {
-    lease.check();
+    lease.checkHeld();
     result = await work(lease);
   } catch (cause) {
     await lease.release().catch((loss: LockError) => {

@@ -1,5 +1,5 @@
 // The options of the calls, and their validation. Node.js programs often have no type checker.
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 
 export interface WaitOptions {
   /** Cancels the wait. The call then rejects with the signal's reason. */
@@ -8,8 +8,10 @@ export interface WaitOptions {
   timeout?: number | undefined;
   /** How many milliseconds others wait if this process dies. The default is the members' lease TTL. */
   ttl?: number | undefined;
-  /** Describes the holder to people and to followers. */
+  /** Describes the holder to people and to followers. The default is the file name of the program. */
   label?: string | undefined;
+  /** After how many milliseconds the lease ends, even if the work has not. The default is no limit. */
+  maxHold?: number | undefined;
 }
 
 export interface LockOptions extends WaitOptions {
@@ -49,27 +51,32 @@ const line = (min: number, max: number): Rule => [
 const text: Rule = [(v) => typeof v === "string", "a string"];
 const time: Rule = [range(0, Infinity), "0 or more milliseconds"];
 const signal: Rule = [(v) => v instanceof AbortSignal, "an AbortSignal"];
+const maxHold: Rule = [range(1, Infinity), "1 or more milliseconds"];
 const lead = { signal, ttl: [range(200, 3_600_000), "200 to 3,600,000 milliseconds"] as Rule, label: line(0, 128) };
 
 export const rules = {
   name: line(1, 255),
-  period: [(v) => line(1, 255)[0](v) && /\S/.test(v as string), 'a string such as "daily", "15m" or "0 3 * * 1-5"'] as Rule,
+  period: [
+    (v) => line(1, 255)[0](v) && /\S/.test(v as string),
+    'a string such as "daily", "15m" or "0 3 * * 1-5"',
+  ] as Rule,
   work: [
     (v) => typeof v === "function" && !/Generator/.test(v.constructor.name),
     "a plain or async function, and put the options before it",
   ] as Rule,
   data: [
-    (v) => (typeof v === "string" || v instanceof Uint8Array) && Buffer.byteLength(v) <= 1024,
+    (v) => (typeof v === "string" || types.isUint8Array(v)) && Buffer.byteLength(v) <= 1024,
     "a string or a Uint8Array of at most 1,024 bytes",
   ] as Rule,
   client: { api: text, token: text, tokenFile: text, caFile: text },
   lock: {
     ...lead,
     timeout: time,
+    maxHold,
     mode: [(v) => v === "exclusive" || v === "shared", '"exclusive" or "shared"'] as Rule,
     limit: [count(256), "1 to 256 slots"] as Rule,
   },
-  job: { ...lead, timeout: time, attempts: [count(2 ** 31), "1 or more"] as Rule, retryDelay: time },
+  job: { ...lead, timeout: time, maxHold, attempts: [count(2 ** 31), "1 or more"] as Rule, retryDelay: time },
   lead,
   watch: { signal },
   value: { ttl: [range(1, 315_360_000_000), "1 or more milliseconds, up to ten years"] as Rule },

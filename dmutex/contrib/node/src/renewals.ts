@@ -1,37 +1,55 @@
-// One call renews all leases that have the same agent and TTL. It is a long poll, so a loss arrives at once.
-import { type Agent, errorOf, type Reply } from "./agent.ts";
-import { now, STEP } from "./waiting.ts";
+// One call renews all leases that have the same agent, TTL and API token. It is a long poll, so a loss arrives at once.
+import { type Agent, errorOf, refusesToken, type Reply } from "./agent.ts";
+import { now } from "./clock.ts";
+import type { Pass } from "./credentials.ts";
+import { STEP } from "./waiting.ts";
 
 const MAX_LEASES = 500; // The limit of one call.
 const OVERDUE = 1000; // How late a response may be before another connection is tried as well.
 
 export interface Renewed {
+  readonly agent: Agent;
   readonly key: { lock: string; secret: string };
-  readonly deadline: number;
+  readonly pass: Pass;
+  readonly ttl: number;
+  /** The valid_ms of the grant. */
+  readonly validity: number;
+  deadline: number;
   /** Receives the result of a call that was sent at a reading of now(). */
   update(result: Reply | Error, sent: number): void;
 }
 
 export class Renewals {
   #batches = new Set<Batch>();
+  #batchOf = new Map<Renewed, Batch>();
 
-  /** Renews a lease until the returned function is called. */
-  add(lease: Renewed, agent: Agent, ttl: number, validity: number): () => void {
-    const fits = (b: Batch): boolean => b.agent === agent && b.ttl === ttl && b.leases.size < MAX_LEASES;
-    const batch = this.#batches.values().find(fits) ?? new Batch(agent, ttl, validity);
+  /** Renews a lease until it is removed. A second call has no effect. */
+  add(lease: Renewed): void {
+    if (this.#batchOf.has(lease)) return;
+    const batch = this.#batches.values().find((known) => known.fits(lease)) ?? new Batch(this, lease);
     this.#batches.add(batch);
+    this.#batchOf.set(lease, batch);
     batch.leases.add(lease);
     batch.pollSoon();
-    return () => {
-      if (batch.leases.delete(lease) && batch.leases.size === 0 && this.#batches.delete(batch)) batch.stop();
-    };
+  }
+
+  remove(lease: Renewed): void {
+    const batch = this.#batchOf.get(lease);
+    if (!batch) return;
+    this.#batchOf.delete(lease);
+    batch.leases.delete(lease);
+    if (batch.leases.size > 0) return;
+    this.#batches.delete(batch);
+    batch.stop();
   }
 }
 
 class Batch {
-  readonly agent: Agent;
-  readonly ttl: number;
   readonly leases = new Set<Renewed>();
+  #owner: Renewals;
+  #agent: Agent;
+  #ttl: number;
+  #token: string | undefined;
   #validity: number; // The longest valid_ms so far.
   #stopped = new AbortController();
   #timer?: NodeJS.Timeout;
@@ -39,8 +57,16 @@ class Batch {
   #sentAt = -Infinity;
   #extendedAt = 0; // When the members will probably have extended the leases.
 
-  constructor(agent: Agent, ttl: number, validity: number) {
-    [this.agent, this.ttl, this.#validity] = [agent, ttl, validity];
+  constructor(owner: Renewals, { agent, ttl, pass, validity }: Renewed) {
+    this.#owner = owner;
+    this.#agent = agent;
+    this.#ttl = ttl;
+    this.#token = pass.token;
+    this.#validity = validity;
+  }
+
+  fits({ agent, ttl, pass }: Renewed): boolean {
+    return agent === this.#agent && ttl === this.#ttl && pass.token === this.#token && this.leases.size < MAX_LEASES;
   }
 
   /** The shortest time between two calls. It grows with their size, so that they cannot starve the agent. */
@@ -65,28 +91,42 @@ class Batch {
   }
 
   async #poll(): Promise<void> {
-    const [leases, sent, pace] = [[...this.leases], now(), Math.min(this.#validity, 3000)];
+    const leases = [...this.leases];
+    const sent = now();
+    const pace = Math.min(this.#validity, 3000);
     const isUrgent = leases.some((lease) => lease.deadline - sent < this.#validity / 2);
     const usual = Math.max(pace / 16, Math.min(this.#extendedAt - sent, this.#validity / 10));
     const wait = Math.ceil(isUrgent ? Math.max(pace / 64, this.#interval) : usual);
-    [this.#sentAt, this.#dueAt] = [sent, Infinity];
+    this.#sentAt = sent;
+    this.#dueAt = Infinity;
     this.#pollAt(sent + wait + Math.min(OVERDUE, this.#validity / 3));
-    const body = { leases: leases.map((lease) => lease.key), wait_ms: wait };
-    const timeout = wait + Math.min(Math.max(this.#validity / 2, OVERDUE), 10_000);
-    let results: (Reply | Error)[];
-    try {
-      const { signal } = this.#stopped;
-      const reply = await this.agent.call("/v1/renew", { body, timeout, signal, isRenewal: true });
-      results = leases.map((_, i) => reply.leases[i].lease ?? errorOf(reply.leases[i].error));
-    } catch (error) {
-      results = leases.map(() => error as Error);
-    }
+    const results: (Reply | Error)[] = await this.#send(leases, wait).catch((error: Error) => leases.map(() => error));
     leases.forEach((lease, i) => lease.update(results[i], sent));
     if (sent !== this.#sentAt) return; // A later call has begun.
-    const renewed = results.filter((result): result is Reply => !(result instanceof Error));
+    const renewed = results.filter((result): result is Reply => !Error.isError(result));
     this.#validity = Math.max(this.#validity, ...renewed.map((reply) => reply.valid_ms ?? 0));
     this.#extendedAt = sent + Math.min(...renewed.map((reply) => reply.extension_ms ?? 0));
     const retryAt = now() + Math.max(this.#interval, Math.min(STEP, pace / 8));
     this.#pollAt(renewed.length > 0 ? sent + this.#interval : retryAt);
+  }
+
+  async #send(leases: Renewed[], wait: number): Promise<(Reply | Error)[]> {
+    const body = { leases: leases.map((lease) => lease.key), wait_ms: wait };
+    const timeout = wait + Math.min(Math.max(this.#validity / 2, OVERDUE), 10_000);
+    const pass = { token: this.#token };
+    const call = { body, timeout, pass, signal: this.#stopped.signal, isRenewal: true };
+    const reply = await this.#agent.call("/v1/renew", call);
+    const results = leases.map((_, i) => reply.leases[i].lease ?? errorOf(reply.leases[i].error));
+    const latest = results.some(refusesToken) ? this.#agent.files.reload().token : undefined;
+    leases.forEach((lease, i) => this.#regroup(lease, refusesToken(results[i]) ? latest : pass.token));
+    return results;
+  }
+
+  /** Moves a lease whose API token its agent has refused to the batch of another token. */
+  #regroup(lease: Renewed, token: string | undefined): void {
+    if (token === this.#token || !this.leases.has(lease)) return;
+    this.#owner.remove(lease);
+    lease.pass.token = token;
+    this.#owner.add(lease);
   }
 }

@@ -1,23 +1,9 @@
-// The clock, and the ways in which a call waits in this process.
-import { uptime } from "node:os";
+// The ways in which a call waits in this process.
 import { setTimeout as delay } from "node:timers/promises";
+import { now } from "./clock.ts";
 
 /** The shortest pause between two attempts, in milliseconds like all times. */
 export const STEP = 50;
-
-/** Reads a monotonic clock that continues while the machine sleeps. */
-export const now: () => number = (() => {
-  const bootedAt = performance.now() - uptime() * 1000;
-  let [slept, wallOffset] = [0, Date.now() - performance.now()];
-  return () => {
-    const reading = performance.now();
-    if (Math.abs(Date.now() - reading - wallOffset) > STEP) { // The uptime is too slow for each reading.
-      wallOffset = Date.now() - reading;
-      slept = Math.max(slept, bootedAt + uptime() * 1000 - reading);
-    }
-    return reading + slept;
-  };
-})();
 
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return delay(Math.max(ms, 0), undefined, { signal }).catch(() => signal?.throwIfAborted());

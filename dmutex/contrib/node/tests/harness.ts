@@ -1,6 +1,6 @@
 // Real agents, and the package as a user has it: packed, and installed outside the checkout.
 // cmd/tests/conformance has the faults of agents and networks.
-import { execFile, spawn } from "node:child_process";
+import { execFile, execSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -75,8 +75,8 @@ export async function startCluster({ members = 1, port = "", flags = [] } = {}) 
     const launch = () => start(program, [...args, "--api", port ? `${api},${port}` : api]);
     const command = (...words) => run(program, words, { env: { ...process.env, DMUTEX_API: api } });
     const member = { api, process: launch(), command, restart };
-    async function restart() {
-      member.process.kill("SIGTERM");
+    async function restart(signal = "SIGTERM") {
+      member.process.kill(signal);
       await member.process.ended;
       member.process = launch();
     }
@@ -96,4 +96,6 @@ export async function until(condition) {
   }
 }
 
+/** Suspends all threads of this process. */
+export const pause = (ms) => execSync(`kill -STOP $PPID; sleep ${ms / 1000}; kill -CONT $PPID`);
 export const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { agent, examples, project, run, script, source, until } from "./harness.ts";
 
-const [LOCK, HANDLER, JOB, LEADER, FOLLOWER, OTHERS, ...untested] = examples;
+const [LOCK, HANDLER, JOB, LEADER, FOLLOWER, OTHERS, FAKE, ...untested] = examples;
 const env = { DMUTEX_API: agent.api, PORT: "0" };
 
 async function output(text, extension = "mjs") {
@@ -21,6 +21,12 @@ test("the programs with locks end by themselves", async () => {
   assert.match(await output(LOCK), /^working with the fencing token \d+n\n$/);
   assert.match(await output(OTHERS), /^refreshing\nreading\nslot \d\ninvoice 1\nnobody .*\n$/);
   assert.equal(await output('require("dmutex").lock("a", () => 7).then(console.log)', "cjs"), "7\n");
+});
+
+test("the test with a fake lease needs no agent", async () => {
+  const child = script(FAKE, { DMUTEX_API: "/none.sock" });
+  await child.line(/pass 1$/);
+  assert.equal((await child.ended).status, 0);
 });
 
 test("the handler", async () => {
@@ -56,6 +62,10 @@ test("the type declarations", async () => {
   writeFileSync(join(project, "typed.ts"), `import { type Lease, lock, LockError, once } from "dmutex";
     export const token: bigint = await lock("a", { timeout: 5 }, async (lease: Lease) => lease.token);
     export const ran: boolean = await once("a", "daily", (lease) => lease.signal.aborted);
+    const { signal } = new AbortController();
+    const done = async () => {};
+    export const fake: Lease = { name: "a", id: "1", slot: 0, token: 1n, signal, stepDown: signal, check() {},
+      get: async () => Buffer.alloc(0), set: done, release: done, [Symbol.asyncDispose]: done };
     export const code: string = new LockError("busy", "").code;
     // @ts-expect-error
     await lock("a", { timeuot: 5 }, () => {});

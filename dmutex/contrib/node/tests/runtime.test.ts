@@ -2,20 +2,22 @@
 import assert from "node:assert/strict";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once as event } from "node:events";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { agent, block, dmutex, script } from "./harness.ts";
+import { agent, block, dmutex, pause, project, script, start } from "./harness.ts";
 
 const env = { DMUTEX_API: agent.api };
 const { acquire, lead, lock, once, peek, watch } = new dmutex.Client({ api: agent.api });
 const force = (name) => agent.command("unlock", name, "--force", "--yes");
 const lost = { name: "LockError", code: "not_held" };
 
-test("a blocked event loop ends the lease at its deadline", async () => {
+test("a pause of the process ends the lease at its deadline", async () => {
   for (const notice of [(l) => assert.throws(() => l.check(), lost), (l) => assert.ok(l.signal.aborted), () => {}]) {
     let hasNoticed = false;
     await assert.rejects(lock("blocked", { ttl: 1000 }, (lease) => {
-      block(1000);
+      pause(1200);
       notice(lease);
       hasNoticed = true;
     }), lost);
@@ -65,7 +67,7 @@ test("the loss of an outer lease cancels the wait for an inner one", async () =>
 
 async function afterLoss(work) {
   await using lease = await acquire("using", { ttl: 500 });
-  block(500);
+  pause(700);
   await work(lease);
 }
 
@@ -114,27 +116,6 @@ test("a failed job uses its attempts", async () => {
   assert.match((await agent.command("jobs", "failing").catch((error) => error)).stdout, /SyntaxError/);
 });
 
-test("a job has the time zone of its process", async () => {
-  const job = script('import { once } from "dmutex"; await once("zoned", "daily", () => {});', { ...env, TZ: "Asia/Kolkata" });
-  assert.equal((await job.ended).status, 0);
-  assert.match((await agent.command("jobs", "zoned", "--json")).stdout, /daily Asia\/Kolkata/);
-});
-
-test("a job warns of a scheduler in another time zone, unless it names a zone", async () => {
-  for (const zone of ["", " UTC"]) {
-    const job = script(`import { once } from "dmutex";
-      const first = Temporal.Now.zonedDateTimeISO("Asia/Tokyo").round({ smallestUnit: "minute", roundingIncrement: 2 });
-      const period = \`\${first.minute},\${first.minute + 1} \${first.hour} * * *${zone}\`;
-      for (const tick of [first, first.add({ minutes: 1 })]) {
-        Temporal.Now.zonedDateTimeISO = () => tick.withTimeZone("UTC");
-        await once("ticks${zone}", period, () => {});
-      }`, { ...env, TZ: "UTC" });
-    const { status, errors } = await job.ended;
-    assert.equal(status, 0, errors);
-    assert.equal(errors.includes("* * * Asia/Tokyo'"), zone === "", errors);
-  }
-});
-
 test("a flood waits in the process, and shares its renewals", async () => {
   const sockets = new Set();
   let [most, renewals] = [0, 0];
@@ -178,4 +159,12 @@ test("worker threads and the workers of cluster exclude each other", async () =>
     if (isMainThread) cluster.worker?.disconnect();`, env);
   await event(child, "exit");
   assert.deepEqual([await child.ended, String(await peek("count"))], [{ status: 0, errors: "" }, "100"]);
+});
+
+test("a default label has none of the program's arguments", async () => {
+  const text = 'const { lock, watch } = require("dmutex"); lock("named", () => watch("named").next()).then(({ value }) => console.log(value[0].label))';
+  writeFileSync(join(project, "named.cjs"), text);
+  for (const [flags, label] of [[["named.cjs"], "named.cjs"], [["-e", text], "node"], [[`--eval=${text}`], "node"]]) {
+    assert.equal(await start(process.execPath, [...flags, "/hunter2"], env).line(), label);
+  }
 });

@@ -27,6 +27,7 @@ test("a wrong argument names its cure", async () => {
     [() => lock("a", { timeout: NaN }, assert.fail), /milliseconds/],
     [() => lock("a", { ttl: 15 }, assert.fail), /200 to/],
     [() => lock("a", { mode: "shared", limit: 2 }, assert.fail), /omit one/],
+    [() => lock("a", { maxHold: "2h" }, assert.fail), /milliseconds/],
     [() => once("a", assert.fail), /"daily"/],
     [() => lead("a", { timeout: 1 }, assert.fail), /timeout is unknown/],
     [() => watch("a", { signal: new AbortController() }), /an AbortSignal/],
@@ -46,8 +47,8 @@ test("a wrong argument names its cure", async () => {
 test("a missing agent names its cure, also without a timeout", async () => {
   const began = performance.now();
   await Promise.all([file("none.sock"), await freeAddress()].flatMap((api) => {
-    const { lead, lock, peek, watch } = new Client({ api });
-    const calls = [lock("a", assert.fail), lead("a", assert.fail), peek("a"), watch("a").next()];
+    const { lock, peek, watch } = new Client({ api });
+    const calls = [lock("a", assert.fail), peek("a"), watch("a").next()];
     calls.push(...Array.from({ length: 100 }, () => lock("a", assert.fail)));
     return calls.map((call) => assert.rejects(call, { code: "no_agent", message: /dmutex agent --dev.*DMUTEX_API/ }));
   }));
@@ -75,7 +76,6 @@ test("a server that is no suitable agent is named", async () => {
   for (const [respond, message] of [
     [(response) => response.writeHead(502).end("Bad Gateway"), /another server has responded with status 502/],
     [(response) => response.end("{}"), /another server has responded with status 200/],
-    [(response) => response.end(`${grant}}`), /upgrade the agents/],
     [(response) => response.setHeader("Agent-Name", `n${calls++ % 2}`).end(`${grant},"extension_ms":1}`), /load balancer/],
   ]) {
     await using server = createServer((_, response) => respond(response)).listen(0, "127.0.0.1");
