@@ -21,5 +21,17 @@
 // It answers each command with one line: ok, busy, canceled, lost, skipped, or "error: MESSAGE". The
 // message about a slow link contains "slow", and the one about a changed name contains "proxy".
 //
+// The table of behaviors runs against the command and the three libraries. Their drivers also use
+// DMUTEX_API_TOKEN_FILE and DMUTEX_API_CA_FILE, and know these commands:
+//
+//	block SECONDS     blocks the caller's thread
+//	order             makes four calls at once, the third as a reader; an error if they run in another order
+//	try NAME          acquires and releases another lock
+//	listen PATH       creates the file when the lease notifies its work of its end
+//	max-hold SECONDS  sets the longest time of later jobs
+//	job waits         runs a job that prints "started", and returns without an error when it is asked to stop
+//	job sleeps        runs a job of 3 s that prints "started", and does not use its lease
+//	lead              prints "started", leads until it is asked to step down, and ends in its second term
+//
 // The flag -driver names the command line of a further driver, which the test TestDriver runs.
 package conformance

@@ -22,11 +22,17 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// driverVariable makes the test binary the driver of the Go client.
-const driverVariable = "TEST_DRIVER"
+const (
+	// driverVariable makes the test binary the driver of the Go client.
+	driverVariable = "TEST_DRIVER"
+	// commandArgument then makes it the driver of the command instead.
+	commandArgument = "command"
+)
 
 func TestMain(m *testing.M) {
 	switch {
+	case os.Getenv(driverVariable) != "" && os.Args[1] == commandArgument:
+		driveCommand(os.Args[2])
 	case os.Getenv(driverVariable) != "":
 		drive(os.Args[1])
 	case os.Getenv(fleet.ProgramVariable) != "":
@@ -36,53 +42,93 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// drive is the driver of the Go client.
+// goDriver is the driver of the Go client.
+type goDriver struct {
+	locks        *dmutex.Locker
+	name         string
+	lease        *dmutex.Lease
+	others       dmutex.Leases
+	ttl, maxHold time.Duration
+}
+
 func drive(name string) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	locks, _ := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")}) // The address is valid.
-	var lease *dmutex.Lease
-	var others dmutex.Leases
-	var ttl time.Duration
+	locks, _ := dmutex.Connect(dmutex.Remote{ // The settings are valid.
+		Addr:      os.Getenv("DMUTEX_API"),
+		TokenFile: os.Getenv("DMUTEX_API_TOKEN_FILE"),
+		CAFile:    os.Getenv("DMUTEX_API_CA_FILE"),
+	})
+	d := &goDriver{locks: locks, name: name}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		var err error
 		working, stopWorking := context.WithCancel(ctx)
 		line, busy := strings.CutPrefix(lines.Text(), "busy ")
 		if busy {
 			go occupyProcessor(working)
 		}
-		switch command, argument, _ := strings.Cut(line, " "); command {
-		case "ttl":
-			ttl, err = time.ParseDuration(argument + "s")
-		case "job":
-			err = runJob(ctx, locks.Mutex(name, dmutex.WithTTL(ttl)), argument == "failed")
-		case "lock":
-			wait, _ := time.ParseDuration(argument + "s")
-			lock := (*dmutex.Mutex).Lock
-			if wait == 0 {
-				lock = (*dmutex.Mutex).TryLock
-			}
-			lease, err = lock(locks.Mutex(name, dmutex.WithMaxWait(wait), dmutex.WithTTL(ttl)), ctx)
-		case "others":
-			others, err = lockOthers(ctx, locks, argument)
-		case "check-others":
-			err = context.Cause(others.Context())
-		case "step-down":
-			<-lease.StepDownRequested()
-			err = context.Cause(lease.Context())
-		case "check", "leading":
-			err = context.Cause(lease.Context())
-		case "await":
-			<-lease.Context().Done()
-			err = context.Cause(lease.Context())
-		case "set":
-			err = lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(argument)} })
-		case "release":
-			err = lease.Unlock()
-		}
+		command, argument, _ := strings.Cut(line, " ")
+		err := d.perform(ctx, command, argument)
 		stopWorking()
 		fmt.Println(answerOf(ctx, err))
 	}
+}
+
+func (d *goDriver) perform(ctx context.Context, command, argument string) (err error) {
+	seconds, _ := time.ParseDuration(argument + "s")
+	switch command {
+	case "ttl":
+		d.ttl = seconds
+	case "max-hold":
+		d.maxHold = seconds
+	case "block":
+		time.Sleep(seconds)
+	case "job":
+		return runJob(ctx, d.locks.Mutex(d.name, dmutex.WithTTL(d.ttl), dmutex.WithMaxHold(d.maxHold)), argument)
+	case "lead":
+		return leadTwice(ctx, d.locks.Mutex(d.name))
+	case "try":
+		return d.locks.Mutex(argument).Do(ctx, func(context.Context, *dmutex.Lease) error { return nil })
+	case "lock":
+		lock := (*dmutex.Mutex).Lock
+		if seconds == 0 {
+			lock = (*dmutex.Mutex).TryLock
+		}
+		d.lease, err = lock(d.locks.Mutex(d.name, dmutex.WithMaxWait(seconds), dmutex.WithTTL(d.ttl)), ctx)
+	case "others":
+		d.others, err = lockOthers(ctx, d.locks, argument)
+	case "check-others":
+		return context.Cause(d.others.Context())
+	default:
+		return d.useLease(ctx, command, argument)
+	}
+	return err
+}
+
+func (d *goDriver) useLease(ctx context.Context, command, argument string) error {
+	switch command {
+	case "step-down":
+		<-d.lease.StepDownRequested()
+	case "await":
+		<-d.lease.Context().Done()
+	case "listen":
+		context.AfterFunc(d.lease.Context(), func() { _ = os.WriteFile(argument, nil, 0o600) })
+	case "set":
+		return d.lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(argument)} })
+	case "release":
+		return d.lease.Unlock()
+	}
+	return context.Cause(d.lease.Context())
+}
+
+func leadTwice(ctx context.Context, m *dmutex.Mutex) error {
+	terms := 0
+	return m.Lead(ctx, func(ctx context.Context, _ *dmutex.Lease) error {
+		if terms++; terms == 1 {
+			fmt.Println("started")
+			<-ctx.Done()
+		}
+		return nil
+	})
 }
 
 func lockOthers(ctx context.Context, locks *dmutex.Locker, count string) (dmutex.Leases, error) {
@@ -96,12 +142,22 @@ func lockOthers(ctx context.Context, locks *dmutex.Locker, count string) (dmutex
 var errSkipped = errors.New("skipped")
 
 // runJob runs a job, and returns any error other than the job's own failure.
-func runJob(ctx context.Context, m *dmutex.Mutex, fails bool) error {
+func runJob(ctx context.Context, m *dmutex.Mutex, result string) error {
 	var failure error
-	if fails {
+	if result == "failed" {
 		failure = errors.New("broken")
 	}
-	ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever"}, func(context.Context, *dmutex.Lease) error { return failure })
+	ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever", RetryDelay: -1}, func(ctx context.Context, _ *dmutex.Lease) error {
+		switch result {
+		case "waits":
+			fmt.Println("started")
+			<-ctx.Done()
+		case "sleeps":
+			fmt.Println("started")
+			time.Sleep(3 * time.Second)
+		}
+		return failure
+	})
 	if err == nil && !ran {
 		return errSkipped
 	}

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -33,7 +34,7 @@ import (
 const (
 	root = "../../.."
 	// name is the name of the lock. Each of its parts needs escaping.
-	name = "../a b?%2F#é"
+	name = "x/../a b?%2F#é"
 	// patience limits the wait for an event that must happen. It is not a measurement.
 	patience = time.Minute
 )
@@ -78,9 +79,15 @@ type trial struct {
 	promised time.Time // No response to the client allows it a later deadline.
 }
 
+// surroundings are the optional parts of a trial.
+type surroundings struct {
+	env []string    // Further variables of the driver.
+	tls *tls.Config // It turns on TLS at the proxies.
+}
+
 // newTrial starts proxies in front of the only agent of a fleet, and a driver that takes each proxy
 // for an agent.
-func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *trial {
+func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int, around surroundings) *trial {
 	t.Helper()
 	api, err := openapi.Read(root + "/docs/reference/openapi.json")
 	r := &trial{t: t, agents: agents, api: api, answers: make(chan string, 1)}
@@ -88,9 +95,7 @@ func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *
 	r.fault = r.pass
 	var addresses []string
 	for range proxies {
-		proxy := httptest.NewServer(r)
-		t.Cleanup(proxy.Close)
-		addresses = append(addresses, proxy.Listener.Addr().String())
+		addresses = append(addresses, r.startProxy(around.tls))
 	}
 	cmd := exec.Command(driver[0], append(slices.Clone(driver[1:]), name)...)
 	cmd.Dir = root
@@ -99,6 +104,7 @@ func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *
 	})
 	cmd.Env = append(cmd.Env, driverVariable+"=1", "DMUTEX_API="+strings.Join(addresses, ","),
 		"http_proxy=http://127.0.0.1:1", "NODE_USE_ENV_PROXY=1", "PYTHONPATH=dmutex/contrib/python/src", "PYTHONUTF8=1")
+	cmd.Env = append(cmd.Env, around.env...)
 	r.input, err = cmd.StdinPipe()
 	r.must(err)
 	output, err := cmd.StdoutPipe()
@@ -113,6 +119,19 @@ func newTrial(t testing.TB, agents *fleet.Fleet, driver []string, proxies int) *
 		}
 	}()
 	return r
+}
+
+// startProxy returns the address of a new proxy.
+func (r *trial) startProxy(config *tls.Config) string {
+	proxy := httptest.NewUnstartedServer(r)
+	r.t.Cleanup(proxy.Close)
+	if config == nil {
+		proxy.Start()
+		return proxy.Listener.Addr().String()
+	}
+	proxy.TLS = config
+	proxy.StartTLS()
+	return proxy.URL
 }
 
 func (r *trial) must(err error) {

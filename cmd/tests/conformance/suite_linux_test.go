@@ -4,11 +4,13 @@ package conformance
 
 import (
 	"flag"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
@@ -38,13 +40,27 @@ func TestEachRuleHasACase(t *testing.T) {
 	}
 }
 
+func TestPageHasTheTableOfBehaviors(t *testing.T) {
+	table := "| behavior | `dmutex lock` | Go with `Connect` | Python | Node.js |\n|---|---|---|---|---|\n"
+	for _, b := range behaviors() {
+		table += "| " + b.text + " | " + strings.Join(b.cells[:], " | ") + " |\n"
+	}
+	page, err := os.ReadFile(root + "/docs/programs/CLIENTS.md")
+	if !strings.Contains(string(page), "\n\n"+table+"\n") {
+		t.Errorf("CLIENTS.md must have this table (%v):\n%s", err, table)
+	}
+}
+
 func TestGo(t *testing.T) {
 	t.Parallel()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	runCases(t, cases, self)
+	runCases(t, cases, os.Args[0])
+	runBehaviors(t, inGo, os.Args[0])
+}
+
+// Package cmd/tests/platform has the faults of the command.
+func TestCommand(t *testing.T) {
+	t.Parallel()
+	runBehaviors(t, theCommand, os.Args[0], commandArgument)
 }
 
 func TestPython(t *testing.T) {
@@ -53,12 +69,14 @@ func TestPython(t *testing.T) {
 		t.Skipf("the Python package is not tested, because it needs python3 of version 3.9 or later: %v", err)
 	}
 	runCases(t, cases, "python3", "dmutex/contrib/python/tests/driver.py")
+	runBehaviors(t, inPython, "python3", "dmutex/contrib/python/tests/driver.py")
 }
 
 func TestNode(t *testing.T) {
 	t.Parallel()
 	needsNode(t)
 	runCases(t, cases, "node", "dmutex/contrib/node/tests/driver.ts")
+	runBehaviors(t, inNode, "node", "dmutex/contrib/node/tests/driver.ts")
 }
 
 func TestSmallClient(t *testing.T) {
@@ -82,21 +100,41 @@ func needsNode(t *testing.T) {
 	}
 }
 
-// runCases runs more cases at a time than t.Parallel would, because they mostly wait.
 func runCases(t *testing.T, cases []faultCase, driver ...string) {
+	t.Helper()
+	trials := map[string]func(testing.TB){}
+	for _, c := range cases {
+		trials[strconv.Itoa(c.rule)+" "+c.name] = func(t testing.TB) {
+			agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
+			c.run(newTrial(t, agents, driver, c.agents, surroundings{}))
+		}
+	}
+	runAll(t, trials)
+}
+
+func runBehaviors(t *testing.T, column int, driver ...string) {
+	t.Helper()
+	trials := map[string]func(testing.TB){}
+	for _, b := range behaviors() {
+		for name, run := range b.cases {
+			if !strings.HasPrefix(b.cells[column], notApplicable) {
+				trials["behavior "+name] = func(t testing.TB) { run(newSetup(t, driver)) }
+			}
+		}
+	}
+	runAll(t, trials)
+}
+
+// runAll runs more trials at a time than t.Parallel would, because they mostly wait.
+func runAll(t *testing.T, trials map[string]func(testing.TB)) {
 	t.Helper()
 	var all sync.WaitGroup
 	running := make(chan struct{}, 8)
-	for _, c := range cases {
+	for _, name := range slices.Sorted(maps.Keys(trials)) {
 		running <- struct{}{}
 		all.Go(func() {
 			defer func() { <-running }()
-			t.Run(strconv.Itoa(c.rule)+" "+c.name, func(t *testing.T) {
-				stall.Try(t, func(t testing.TB) {
-					agents := fleet.StartForTest(t, fleet.Config{Members: fleet.Names(1)})
-					c.run(newTrial(t, agents, driver, c.agents))
-				})
-			})
+			t.Run(name, func(t *testing.T) { stall.Try(t, trials[name]) })
 		})
 	}
 	all.Wait()
