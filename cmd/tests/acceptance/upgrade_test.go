@@ -16,11 +16,12 @@ import (
 )
 
 // buildScript extracts the commit $1 into the directory $2, and builds its program and a Go caller in
-// $2/bin. With -trimpath, the next run finds the packages in the build cache.
+// $2/bin. It builds the same caller from this commit in $2/new. With -trimpath, the next run finds the packages in the build cache.
 const buildScript = `set -euo pipefail
 git -C ../../.. archive "$1" | tar -xC "$2"
 cp -r testdata/caller "$2"
-go build -C "$2" -trimpath -buildvcs=false -o bin/ ./cmd/dmutex ./caller`
+go build -C "$2" -trimpath -buildvcs=false -o bin/ ./cmd/dmutex ./caller
+go build -trimpath -buildvcs=false -o "$2/new/" ./testdata/caller`
 
 // buildRelease returns a directory with the source and the programs that an upgrade begins with.
 func buildRelease(t *testing.T) string {
@@ -55,6 +56,7 @@ func TestUpgrade(t *testing.T) {
 		"bash", root+"/cmd/tests/docs/testdata/machines.sh", root+"/cmd/tests/acceptance/testdata/upgrade.sh")
 	cmd.Dir = t.TempDir()
 	cmd.Env = []string{fleet.ProgramVariable + "=1", "PATH=" + os.Getenv("PATH"), "ROOT=" + root, "RELEASE=" + release, "CURRENT=" + program}
+	cmd.Env = append(cmd.Env, "CALLER="+release+"/new/caller")
 	cmd.WaitDelay = 5 * time.Second
 	out, err := cmd.CombinedOutput()
 	expect(t, err == nil, "the upgrade and the rollback disturb no caller (error: %v):\n%s", err, out)

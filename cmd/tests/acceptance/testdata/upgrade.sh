@@ -3,7 +3,7 @@
 # The agents and their callers run as the users that the Debian package expects.
 #
 # cmd/tests/docs/testdata/machines.sh runs this script. ROOT is the repository, RELEASE has the source
-# and the programs of the release, and CURRENT is the program of this commit.
+# and the programs of the release. CURRENT is the program of this commit, and CALLER is its Go caller.
 set -eEuo pipefail
 trap 'echo "FAIL line $LINENO: $BASH_COMMAND" && tail -n 6 ./*.log' ERR
 # shellcheck source=.ci/assertions.sh
@@ -20,9 +20,12 @@ on() {
 as_user() { on "$1" setpriv --reuid 7002 --regid 7002 --groups 7001 "${@:2}"; }
 
 prepare() {
-	nsenter --target "$(<"$MACHINES/$1.pid")" --mount -- bash -euc 'mkdir -p /run/{bin,release/python}
-		cp "$RELEASE"/bin/* /run/release && cp -r "$RELEASE/dmutex/contrib/python/src/dmutex" /run/release/python
-		cp "$CURRENT" /run/current && chmod -R a+rX /run/release /run/current
+	nsenter --target "$(<"$MACHINES/$1.pid")" --mount -- bash -euc 'mkdir -p /run/{bin,{release,new}/python}
+		cp "$RELEASE"/bin/* /run/release && cp "$CALLER" /run/new/caller && cp "$CURRENT" /run/current
+		copy_libraries() { cp -r "$1/dmutex/contrib/python/src/dmutex" "$2/python" && cp -r "$1/dmutex/contrib/node/"{src,package.json} "$2"; }
+		copy_libraries "$RELEASE" /run/release && copy_libraries "$ROOT" /run/new
+		chmod -R a+rX /run/{release,new,current}
+		touch /run/bin/node && mount --bind "$(command -v node)" /run/bin/node
 		install -d -m 777 /run/work
 		install -d -o 7000 -g 7001 /run/dmutex /var/lib/dmutex
 		chgrp 7000 /etc/dmutex && install -g 7000 -m 640 "$0/keys/member/secret" /etc/dmutex' "$PWD"
@@ -60,13 +63,19 @@ start_callers() {
 	call "$1-standby" h3 dmutex lock "$1-leader" -- "${work[@]}"
 }
 
+# start_libraries VERSION starts a holder of each library, from the directory /run/VERSION.
 start_libraries() {
-	call python h1 python3 -c 'import dmutex, os, time
-with dmutex.lock("python") as lease:
+	call "$1-python" h1 env PYTHONPATH="/run/$1/python" python3 -c 'import dmutex, os, sys, time
+with dmutex.lock(sys.argv[1]) as lease:
     print("locked", flush=True)
-    while not os.path.exists("done"): lease.check(); time.sleep(0.2)'
-	call go h2 sh -c 'until [ -e done ]; do sleep 0.2; done | /run/release/caller'
-	for library in python go; do within says locked cat $library.log; done
+    while not os.path.exists("done"): lease.check(); time.sleep(0.2)' "$1-python"
+	call "$1-node" h1 node --input-type=module -e 'const { lock } = await import(`/run/${process.argv[1]}/src/index.ts`);
+await lock(`${process.argv[1]}-node`, async ({ signal }) => {
+  console.log("locked");
+  while (!fs.existsSync("done")) await timers.promises.setTimeout(200, null, { signal });
+});' "$1"
+	call "$1-go" h2 sh -c 'until [ -e done ]; do sleep 0.2; done | "/run/$0/caller" "$0-go"' "$1"
+	for library in python node go; do within says locked cat "$1-$library.log"; done
 }
 
 # use_release NAME shows that new calls of the released programs and libraries work.
@@ -109,11 +118,12 @@ for host in "${hosts[@]}"; do
 done
 within says 'the cluster' on h1 dmutex init
 start_callers old h1
-start_libraries
+start_libraries release
 
 echo '== the upgrade'
 roll /run/current
 start_callers new h2
+start_libraries new
 expect_undisturbed
 use_release upgraded
 

@@ -1,5 +1,5 @@
-// Caller uses the local agent through the Go library. It holds a lock until its standard input ends,
-// and then writes a value, runs a job, and lists both.
+// Caller uses the local agent through the Go library. It holds the named lock until its standard input
+// ends, and then writes a value, runs a job, and lists both.
 package main
 
 import (
@@ -16,7 +16,7 @@ func main() {
 	ctx := context.Background()
 	locks, err := dmutex.Connect(dmutex.Remote{Addr: os.Getenv("DMUTEX_API")})
 	must(err)
-	m := locks.Mutex("go")
+	m := locks.Mutex(os.Args[1])
 	must(m.Do(ctx, func(context.Context, *dmutex.Lease) error {
 		fmt.Println("locked")
 		_, err := io.Copy(io.Discard, os.Stdin)
