@@ -99,11 +99,12 @@ func TestDaemonDetaches(t *testing.T) {
 	}
 }
 
-// The lock is free beside the background process, so that process must not count as nested.
+// The lock is free beside the background process, so that process must not count as nested. The
+// command lasts for a while, so that nothing but its exit wakes the supervisor.
 func TestBackgroundThatIsLeftLocksForItself(t *testing.T) {
 	t.Parallel()
 	_, address := startAgent(t, "--dev", "--ttl", longTTL)
-	const script = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) &`
+	const script = `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; sleep 0.1; "$0" lock a -- echo again) & sleep 0.5`
 	p := launch(t, address, "lock", "a", "--leave-background", "--", "sh", "-c", script, os.Args[0])
 	p.wantLine("again")
 	p.want(exitOK)
