@@ -122,7 +122,7 @@ def test_the_error_page_of_a_proxy(gateway, name, page, is_proxy):
     with pytest.raises(dmutex.LockError) as raised:
         gateway.client.lock(name).acquire(timeout=0.01)
     assert (f"a proxy answered with '{page[9:12].decode()} " in str(raised.value)) == is_proxy
-    assert (raised.value.code == "unreachable") == is_proxy
+    assert (raised.value.code == "no_agent") == is_proxy
 
 
 def test_a_proxy_that_changes_the_name(gateway, name):

@@ -95,7 +95,7 @@ def test_odd_names(odd, program):
 @pytest.mark.parametrize("name, options", [
     ("", {}), ("a\r\nb", {}), ("é" * 128, {}), (b"a", {}), ("\udc80", {}), ("a", {"ttl": 0.19}),
     ("a", {"timeout": -2}), ("a", {"timeout": float("nan")}), ("a", {"limit": 0}),
-    ("a", {"limit": 2, "shared": True}),
+    ("a", {"limit": 2, "shared": True}), ("a", {"max_hold": 0}), ("a", {"max_hold": "2h"}),
 ])
 def test_invalid_arguments(name, options):
     with pytest.raises(ValueError):
@@ -140,7 +140,7 @@ def test_an_error_after_the_timeout_shows_it(name):
 def test_no_agent():
     with pytest.raises(dmutex.UnavailableError, match="DMUTEX_API") as raised:
         dmutex.Client(free_address()).lock("a").acquire()
-    assert pickle.loads(pickle.dumps(raised.value)).code == "unreachable"
+    assert pickle.loads(pickle.dumps(raised.value)).code == "no_agent"
 
 
 @pytest.mark.parametrize("error, expected", [

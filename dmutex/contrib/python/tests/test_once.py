@@ -74,6 +74,13 @@ def test_once_rejects_an_asynchronous_generator(name):
     assert dmutex.once(name, "ever", id, retry_delay=0)
 
 
+@pytest.mark.parametrize("job", [lambda: 1, lambda a, b: 1, None])
+def test_a_function_that_cannot_take_the_lease_uses_no_attempt(name, job):
+    with pytest.raises(TypeError, match="takes the lease"):
+        dmutex.once(name, "ever", job, attempts=1)
+    assert dmutex.once(name, "ever", id, attempts=1)
+
+
 def test_once_reports_a_wrong_address(name, monkeypatch):
     assert dmutex._client.AGENT_WAIT == 300
     monkeypatch.setattr(dmutex._client, "AGENT_WAIT", 0.8)

@@ -19,6 +19,7 @@ from ._connection import Agent, Connection
 from ._credentials import TOKEN_REFUSALS, CredentialFiles, Credentials, Pass
 from ._errors import (
     LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
+    is_broken_link, silence_error,
 )
 from ._local import HAS_SOCKETS, explain, parse_socket
 from ._loop import STEP, Limit, Task, run
@@ -156,7 +157,7 @@ class Agents:
             task.raise_if_canceled()
             raise UnavailableError(f"the name server has not resolved {self._hosts[0].host} "
                                    "in time: check it, or set DMUTEX_API to an IP address",
-                                   "unreachable") from None
+                                   "no_agent") from None
         failed = {a: t for a, t in self._failed_at.items() if now() - t < FAILURE_MEMORY}
         self._failed_at = failed
         order = sorted(found, key=lambda a: (a in failed, not a.is_local, os.urandom(4)))
@@ -193,8 +194,8 @@ class Agents:
             if not errors:
                 errors.append(UnavailableError(
                     f"cannot resolve the agent's host {self._hosts[0].host}: "
-                    "check the address in DMUTEX_API", "unreachable"))
-            best = min(errors, key=lambda error: error.code == "unreachable")
+                    "check the address in DMUTEX_API", "no_agent"))
+            best = min(errors, key=is_broken_link)
             may_be_wrong = math.isinf(deadline()) and math.isinf(self.responded_at)
             left = (began + STARTUP_PATIENCE if may_be_wrong else deadline()) - now()
             may_pause = left > 1.5 * TOO_SLOW_PAUSE
@@ -366,9 +367,8 @@ def _unavailable(agent: Agent, error: OSError) -> LockError:
     if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
         return UnavailableError(f"the agent at {agent} does not use TLS: "
                                 "write its address as http://host:port", "tls")
-    code = "timeout" if isinstance(error, socket.timeout) else "unreachable"
-    return UnavailableError(f"no agent answers at {agent} ({error}): start one, "
-                            "or set DMUTEX_API to its address", code)
+    message = f"no agent answers at {agent} ({error}): start one, or set DMUTEX_API to its address"
+    return silence_error(message) if isinstance(error, socket.timeout) else UnavailableError(message, "no_agent")
 
 
 def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:
@@ -383,12 +383,12 @@ def _parse(agent: Agent, raw: bytes) -> tuple[int, dict[str, Any]]:
     if status in (502, 504) or (status == 503 and response is None):  # An agent's 503 is JSON.
         line = head.splitlines()[0][9:49].decode("ascii", "replace")
         raise UnavailableError(f"no agent answers at {agent} (a proxy answered with {line!r}): "
-                               "check the agent behind it", "unreachable")
+                               "check the agent behind it", "no_agent")
     if b"HTTPS server" in content:
         raise UnavailableError(f"the agent at {agent} requires TLS: "
                                "write its address as https://host:port", "tls")
     raise UnavailableError(f"the response from {agent} is incomplete or not from an agent "
-                           f"({raw[:40]!r}): check the address in DMUTEX_API", "unreachable")
+                           f"({raw[:40]!r}): check the address in DMUTEX_API", "no_agent")
 
 
 def error_of(response: dict[str, Any]) -> LockError:

@@ -6,6 +6,7 @@ import base64
 import contextlib
 import functools
 import math
+import numbers
 import os
 import secrets
 import socket
@@ -83,8 +84,8 @@ class Client:
         The default label is the name of the program. After max_hold seconds, the lease ends with the
         reason "overdue". Others then wait for the release, or for ttl seconds.
         """
-        if max_hold is not None and not max_hold > 0:
-            raise ValueError(f"max_hold is {max_hold}: use a positive number of seconds, or None")
+        if max_hold is not None and not (isinstance(max_hold, numbers.Real) and max_hold > 0):
+            raise ValueError(f"max_hold is {max_hold!r}: use a positive number of seconds, or None")
         if ttl is not None and not 0.2 <= ttl <= 3600:
             raise ValueError(f"ttl is {ttl}: use 0.2 to 3600 seconds, or None")
         if limit is not None and (shared or not 1 <= limit <= 256):
@@ -120,7 +121,8 @@ class Client:
 
         Python cannot interrupt the job. When it is asked to stop, and after max_hold seconds,
         lease.step_down is set and lease.check() raises. The run has then failed, even if the job
-        returns, unless it has not noticed a request to stop. By default, a run that has exceeded max_hold is not retried in its period.
+        returns, unless it has not noticed a request to stop. By default, a run that has exceeded
+        max_hold is not retried in its period.
         """
         check_work(job)
         if attempts is not None and attempts < 1:

@@ -18,7 +18,7 @@ from ._session import Session
 MAX_VALUE_BYTES = 1024
 STORAGE_TIMEOUT = 20.0  # It limits all attempts together.
 ATTEMPT_TIMEOUT = 16.0  # An agent responds within 15 seconds.
-RETRIED_CODES = ("closed", "out_of_order", "overloaded", "timeout", "unreachable")
+RETRIED_CODES = ("closed", "out_of_order", "overloaded", "no_agent")
 
 
 class Lease:
@@ -154,8 +154,15 @@ class Lease:
 
 
 def check_work(work: object) -> None:
-    if inspect.iscoroutinefunction(work) or not callable(work):
-        raise TypeError("the work must be a plain function that takes the lease")
+    """Reject a function whose call would use an attempt of a job without doing its work."""
+    if inspect.iscoroutinefunction(work):
+        raise TypeError("the work cannot be an async function: pass a plain one that calls asyncio.run")
+    try:
+        inspect.signature(work, follow_wrapped=False).bind(None)  # type: ignore[arg-type]
+    except TypeError as error:
+        raise TypeError(f"the work must be a function that takes the lease as its argument ({error})") from None
+    except ValueError:
+        pass  # Some built-in functions have no signature.
 
 
 def run_work(work: Callable[[Lease], object], lease: Lease) -> None:

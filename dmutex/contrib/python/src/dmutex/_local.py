@@ -64,7 +64,7 @@ def check_path(path: str, links: int = 0) -> str:
 
 def _unsafe(cause: str, remedy: str) -> UnavailableError:
     return UnavailableError(f"another user could pose as the agent, because {cause}: "
-                            f"{remedy}, or choose another path", "unreachable")
+                            f"{remedy}, or choose another path", "no_agent")
 
 
 def explain(path: str, error: OSError) -> LockError | None:
@@ -81,8 +81,8 @@ def explain(path: str, error: OSError) -> LockError | None:
     advice = 'if it is running, add this socket to its setting "api"'
     if path == _user_socket():
         advice = f"if it runs outside this container or sandbox, mount {SYSTEM_DIR}"
-    return UnavailableError(f"no agent answers at {path} ({error.strerror}): start one; {advice}",
-                            "unreachable")
+    return UnavailableError(f"no agent answers at {path} ({error.strerror}): start one, or correct "
+                            f"DMUTEX_API; {advice}", "no_agent")
 
 
 def _how_to_get_access(path: str) -> str:

@@ -28,6 +28,7 @@ from ._connection import Agent, Connection
 from ._credentials import Pass
 from ._errors import (
     LoadBalancerError, LockError, LockNotOwnedError, LockTimeoutError, UnavailableError,
+    is_broken_link, silence_error,
 )
 from ._loop import STEP, Limit, Loop, Task, never
 from ._order import Ticket
@@ -279,7 +280,7 @@ class Session(Task):
             try:
                 await self._wait_in_queue(several)
             except UnavailableError as error:
-                if error.code != "unreachable":
+                if not is_broken_link(error):
                     raise
                 await self._wait_in_queue(several)  # The lost response may have granted the lock.
         except UnavailableError as error:
@@ -327,7 +328,7 @@ class Session(Task):
             await self.pause(STEP)
         raise self._too_slow or UnavailableError(
             f'the agent at {agent} has granted no valid lease in time: check "dmutex status"',
-            "timeout")
+            "no_quorum")
 
     def _retry_deadline(self) -> float:
         """Return until when unavailable agents are tried again."""
@@ -373,7 +374,7 @@ class Session(Task):
             problem = f"the agent at {agent} has not answered the earlier calls of this process"
             if now() - admission.answered_at < POLL_SLACK:
                 raise UnavailableError(f"{problem}: wait longer, or make fewer calls at a time", "overloaded")
-            raise UnavailableError(f"{problem}: check that it is running and can be reached", "timeout")
+            raise silence_error(f"{problem}: check that it is running and can be reached")
         began, sent = self.clock, now()
         answered = False
         try:
@@ -383,7 +384,7 @@ class Session(Task):
             return response
         except LockError as error:
             answered = error.code in ("busy", "skipped")
-            if error.code == "timeout" and admission.answered_at < sent and not self.is_ending():
+            if error._is_silence and admission.answered_at < sent and not self.is_ending():
                 admission.dismiss_waiting()
             raise
         finally:
