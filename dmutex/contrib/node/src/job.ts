@@ -7,6 +7,8 @@ import type { Lease } from "./lease.ts";
 import type { JobOptions } from "./options.ts";
 import { machineZone, ownZone, wallClock, zoneIn } from "./zone.ts";
 
+const STOPPED = "asked to stop";
+
 /** Returns the period with its time zone, and the other zones that its scheduler may follow. */
 function periodFields(period: string): object {
   const words = period.trim().split(/\s+/);
@@ -38,13 +40,13 @@ export async function runJob(lease: HeldLease, job: (lease: Lease) => unknown): 
   try {
     await Promise.try(job, lease).finally(() => (stop = lease.endJob()));
   } catch (error) {
-    await recordFailure(lease, describe(error));
+    await recordFailure(lease, stop && !hasCode(stop, "not_held") ? STOPPED : describe(error));
     throw error;
   }
   const subject = `the job ${JSON.stringify(lease.name)}`;
   if (stop instanceof LockError && stop.reason === "overdue") throw stop;
   if (stop && !hasCode(stop, "not_held")) {
-    await recordFailure(lease, "asked to stop");
+    await recordFailure(lease, STOPPED);
     const message = `${subject} was asked to stop, and may have returned early, so its run counts as failed`;
     throw new LockError("not_recorded", message, { cause: stop });
   }

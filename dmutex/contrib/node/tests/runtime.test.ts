@@ -116,6 +116,12 @@ test("a failed job uses its attempts", async () => {
   assert.match((await agent.command("jobs", "failing").catch((error) => error)).stdout, /SyntaxError/);
 });
 
+test("the record of a stopped job names the request, and not the error that it has caused", async () => {
+  const work = ({ signal }) => Promise.all([agent.command("unlock", "--wait", "0", "halted"), sleep(60_000, null, { signal })]);
+  await assert.rejects(once("halted", "ever", work), { name: "AbortError" });
+  assert.match((await agent.command("jobs", "halted").catch((error) => error)).stdout, /asked to stop/);
+});
+
 test("a flood waits in the process, and shares its renewals", async () => {
   const sockets = new Set();
   let [most, renewals] = [0, 0];
