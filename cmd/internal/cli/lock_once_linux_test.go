@@ -409,7 +409,7 @@ func TestMessagesOfAJobThatHangs(t *testing.T) {
 	recorded.wantMessage("it is not retried in this period")
 	rerun := launch(t, api, "lock", "a b", "--once", "ever", "--", "true")
 	rerun.want(exitNoAttempts)
-	rerun.wantMessage("--attempts 2 --retry-delay 0, or first run: dmutex jobs --forget 'a b'")
+	rerun.wantMessage("--attempts 2 --retry-delay 0), or first run: dmutex jobs --forget 'a b'")
 	if text := shown(t, api, "status"); !strings.Contains(text, "a b has failed") || !strings.Contains(text, `To do: see "dmutex jobs"`) {
 		t.Errorf("dmutex status prints %q, want the failed job", text)
 	}
