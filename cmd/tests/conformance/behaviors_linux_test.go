@@ -50,6 +50,10 @@ func behaviors() []behavior {
 		everywhere("Yes"),
 		map[string]func(*setup){"a token that one agent lacks": tokenThatOneAgentLacks, "a narrower token": narrowerToken},
 	}, {
+		"The file of the API token is followed, also after a change of the working directory.",
+		everywhere("Yes"),
+		map[string]func(*setup){"a relative file": relativeFile},
+	}, {
 		"Work is notified before its lock is released.",
 		[...]string{notApplicable + "the release awaits the work.", "`lease.Context()`", "`lease.step_down`", "`lease.signal`"},
 		map[string]func(*setup){"a signal before the release": signalBeforeRelease},
@@ -59,7 +63,10 @@ func behaviors() []behavior {
 		map[string]func(*setup){"an unlocked job": unlockedJob, "a job at a stopping agent": jobAtStoppingAgent},
 	}, {
 		"A job that does not listen to that request still succeeds.",
-		[...]string{notApplicable + "every process gets the signal.", "Yes", "Yes", "Yes"},
+		[...]string{
+			notApplicable + "every process gets the signal.",
+			"It must not use its context.", "It must not have seen the request.", "It must not take a signal.",
+		},
 		map[string]func(*setup){"a job that does not listen": jobThatDoesNotListen},
 	}, {
 		"A job can have a longest time, after which it is not retried by default.",
@@ -151,6 +158,26 @@ func narrowerToken(s *setup) {
 	r.expectHeldFor(4 * time.Second)
 }
 
+func relativeFile(s *setup) {
+	dir, err := filepath.Abs(root)
+	s.must(err)
+	path, err := filepath.Rel(filepath.Dir(dir), s.giveToken("old"))
+	s.must(err)
+	s.env = append(s.env, "DMUTEX_API_TOKEN_FILE=cmd/../../"+path) // Without cmd, it could also be valid elsewhere.
+	r := s.start(1)
+	r.expect("lock 0", "ok")
+	r.expect("chdir", "ok")
+	s.giveToken("new")
+	r.inject("", func(c *call) {
+		if s.isSentWith(c, "old") {
+			r.reply(401, unauthorized)(c)
+			return
+		}
+		r.pass(c)
+	})
+	r.expectHeldFor(4 * time.Second)
+}
+
 func signalBeforeRelease(s *setup) {
 	r := s.start(1)
 	ended := filepath.Join(s.dir, "ended")
@@ -224,7 +251,7 @@ func overdueJob(s *setup) {
 // trusts checks a client's answer with one certificate in its CA file, and one in the system's store.
 func (s *setup) trusts(file, system, want string) {
 	s.serveTLS()
-	s.env = append(s.env, "SSL_CERT_FILE="+s.certificate(system))
+	s.env = append(s.env, "SSL_CERT_FILE="+s.systemStore(system))
 	if file != "" {
 		s.env = append(s.env, "DMUTEX_API_CA_FILE="+s.certificate(file))
 	}

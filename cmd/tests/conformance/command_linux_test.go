@@ -49,6 +49,7 @@ func (d *commandDriver) perform(command, argument string) error {
 		d.flags = append(d.flags, "--max-hold", argument+"s")
 	case "others":
 		d.names = append(d.names, argument)
+	case "chdir": // The command never changes its directory.
 	case "block":
 		pause, _ := time.ParseDuration(argument + "s")
 		time.Sleep(pause)

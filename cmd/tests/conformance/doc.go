@@ -25,6 +25,7 @@
 // DMUTEX_API_TOKEN_FILE and DMUTEX_API_CA_FILE, and know these commands:
 //
 //	block SECONDS     blocks the caller's thread
+//	chdir             changes the working directory
 //	order             makes four calls at once, the third as a reader; an error if they run in another order
 //	try NAME          acquires and releases another lock
 //	listen PATH       creates the file when the lease notifies its work of its end

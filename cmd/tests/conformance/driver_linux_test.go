@@ -80,6 +80,8 @@ func (d *goDriver) perform(ctx context.Context, command, argument string) (err e
 		d.ttl = seconds
 	case "max-hold":
 		d.maxHold = seconds
+	case "chdir":
+		return os.Chdir("/")
 	case "block":
 		time.Sleep(seconds)
 	case "job":

@@ -67,10 +67,10 @@ func (s *setup) must(err error) {
 	}
 }
 
-// write replaces a file at once, and returns its path.
+// write replaces a file at once, and returns its path. The file is as an editor on Windows saves it.
 func (s *setup) write(file, text string) string {
 	path := filepath.Join(s.dir, file)
-	s.must(os.WriteFile(path+".next", []byte(text), 0o600))
+	s.must(os.WriteFile(path+".next", []byte("\ufeff"+strings.ReplaceAll(text, "\n", "\r\n")), 0o600))
 	s.must(os.Rename(path+".next", path))
 	return path
 }
@@ -91,6 +91,15 @@ func (s *setup) serveTLS() {
 }
 
 func (s *setup) certificate(subject string) string { return filepath.Join(s.dir, subject+".crt") }
+
+// systemStore returns a plain copy of a certificate, because no code of this project reads it.
+func (s *setup) systemStore(subject string) string {
+	text, err := os.ReadFile(s.certificate(subject))
+	s.must(err)
+	path := filepath.Join(s.dir, "system.crt")
+	s.must(os.WriteFile(path, []byte(strings.TrimPrefix(string(text), "\ufeff")), 0o600))
+	return path
+}
 
 func (s *setup) issue(subject string, issuer *tls.Certificate, isCA bool) *tls.Certificate {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -1,5 +1,6 @@
 // The API token, and the certificates that verify the agents.
 import { readFileSync } from "node:fs";
+import { isAbsolute, sep } from "node:path";
 import type { SecureContext } from "node:tls";
 
 /** The settings from which the credentials come. Each may be empty. */
@@ -18,6 +19,11 @@ export interface Credentials {
 /** The API token that an agent has accepted for one request and its lease. It is unset before the first call. */
 export interface Pass {
   token?: string;
+}
+
+/** Returns a path that names the same file after the program has changed its directory. */
+export function anchored(path: string): string {
+  return !path || isAbsolute(path) ? path : process.cwd() + sep + path;
 }
 
 /** Follows the files of the credentials. */

@@ -4,6 +4,7 @@ import { Acquisition, pollTime } from "./acquisition.ts";
 import { checkName, lockPath, type Reply } from "./agent.ts";
 import { now } from "./clock.ts";
 import { Cluster, SLACK } from "./cluster.ts";
+import { anchored } from "./credentials.ts";
 import { hasCode, isTemporary, LockError } from "./errors.ts";
 import type { HeldLease } from "./held.ts";
 import { jobField, runJob } from "./job.ts";
@@ -47,8 +48,8 @@ export class Client {
     const settings = {
       api: api || variable(""),
       token: token || (tokenFile ? "" : variable("_TOKEN")),
-      tokenFile: tokenFile || (token ? "" : variable("_TOKEN_FILE")),
-      caFile: caFile || variable("_CA_FILE"),
+      tokenFile: anchored(tokenFile || (token ? "" : variable("_TOKEN_FILE"))),
+      caFile: anchored(caFile || variable("_CA_FILE")),
     };
     return (this.#known = clusters.getOrInsertComputed(JSON.stringify(settings), () => new Cluster(settings)));
   }

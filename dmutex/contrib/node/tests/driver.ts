@@ -35,6 +35,7 @@ const commands: Record<string, (argument: string) => unknown> = {
   others: async (n) => (others = await Promise.all(Array.from({ length: Number(n) }, (_, i) => acquire(`${i + 1}`)))),
   "check-others": () => others.forEach((other) => other.check()),
   "max-hold": (seconds) => (maxHold = Number(seconds) * 1000),
+  chdir: () => process.chdir("/"),
   block: (seconds) => block(Number(seconds) * 1000),
   try: (other) => lock(other, { timeout: 0 }, () => {}),
   listen: (path) => lease.signal.addEventListener("abort", () => writeFileSync(path, "")),

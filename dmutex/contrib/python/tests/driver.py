@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import ctypes
 import signal
+import os
 import sys
 import threading
 import time
@@ -88,6 +89,8 @@ def perform(command: str, argument: str) -> str:
         lock = dmutex.lock(sys.argv[1], ttl=ttl)
     elif command == "max-hold":
         max_hold = float(argument)
+    elif command == "chdir":
+        os.chdir("/")
     elif command == "block":
         time.sleep(float(argument))
     elif command == "try":

@@ -6,6 +6,7 @@
 package access
 
 import (
+	"bytes"
 	"crypto/x509"
 	"fmt"
 	"iter"
@@ -31,11 +32,14 @@ func IsOwnIP(ip netip.Addr) bool {
 	return conn.LocalAddr().(*net.UDPAddr).IP.Equal(ip.AsSlice())
 }
 
+// byteOrderMark begins the files that some editors save.
+const byteOrderMark = "\ufeff"
+
 // TokenLines yields the lines of a token file that are neither empty nor begin with #. Each has its
 // number, counted from 1, and no surrounding space.
 func TokenLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
-		for i, line := range strings.Split(text, "\n") {
+		for i, line := range strings.Split(strings.TrimPrefix(text, byteOrderMark), "\n") {
 			line = strings.TrimSpace(line)
 			if line != "" && !strings.HasPrefix(line, "#") && !yield(i+1, line) {
 				return
@@ -48,7 +52,7 @@ func TokenLines(text string) iter.Seq2[int, string] {
 // appears only in the error.
 func ParseCAs(path string, text []byte) (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(text) {
+	if !roots.AppendCertsFromPEM(bytes.TrimPrefix(text, []byte(byteOrderMark))) {
 		return nil, fmt.Errorf("%s has no certificate in PEM", path)
 	}
 	return roots, nil

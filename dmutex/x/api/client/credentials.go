@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -65,8 +66,8 @@ type knownToken struct {
 
 func newCredentials(cfg *Config) *credentials {
 	c := &credentials{
-		tokenFile: cfg.TokenFile,
-		caFile:    cfg.CAFile,
+		tokenFile: anchored(cfg.TokenFile),
+		caFile:    anchored(cfg.CAFile),
 		latest:    cfg.Token,
 		verified:  map[string]*x509.CertPool{},
 	}
@@ -78,6 +79,16 @@ func newCredentials(cfg *Config) *credentials {
 		c.lastVerified = c.roots
 	}
 	return c
+}
+
+// anchored returns a path that names the same file after the program has changed its directory. Unlike
+// filepath.Abs, it keeps each "..", which may follow a link.
+func anchored(path string) string {
+	dir, err := os.Getwd()
+	if err != nil || path == "" || filepath.IsAbs(path) {
+		return path
+	}
+	return dir + string(filepath.Separator) + path
 }
 
 // rejectsToken reports whether a call has failed because its token is unknown or too weak.
