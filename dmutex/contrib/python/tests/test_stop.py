@@ -58,7 +58,7 @@ def test_max_hold_frees_the_lock_of_work_that_hangs(name):
     assert raised.value.reason == "overdue"
 
 
-@pytest.mark.parametrize("zone", ["Europe/Berlni", "JST-9", "/none"])
+@pytest.mark.parametrize("zone", ["Europe/Berlni", "JST-9", "/none", "asia/tokyo", "/etc/passwd"])
 def test_a_time_zone_that_does_not_exist_is_refused(name, zone, monkeypatch):
     monkeypatch.setenv("TZ", zone)
     with pytest.raises(dmutex.LockError, match="cannot load the time zone"):
@@ -67,8 +67,14 @@ def test_a_time_zone_that_does_not_exist_is_refused(name, zone, monkeypatch):
 
 
 def test_a_default_label_has_none_of_the_arguments(tmp_path):
-    text = "import dmutex\nwith dmutex.lock('named'): print(next(dmutex.watch('named'))[0].label)"
+    text = "import dmutex, sys\nsys.argv.pop(0)\nwith dmutex.lock('named'): print(next(dmutex.watch('named'))[0].label)"
     (tmp_path / "named.py").write_text(text)
     for flags, label in (["named.py"], "named.py"), (["-m", "named"], "named"), (["-c", text], "python"):
         output = subprocess.check_output([sys.executable, *flags, "hunter2"], cwd=tmp_path, text=True)
         assert re.fullmatch(rf"{re.escape(label)}[0-9.]*\n", output)
+
+
+def test_a_job_can_have_a_label(name):
+    labels = []
+    assert dmutex.once(name, "ever", lambda _: labels.append(next(h for h in dmutex.watch(name) if h)[0].label), label="x")
+    assert labels == ["x"]

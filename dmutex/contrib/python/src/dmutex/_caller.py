@@ -12,10 +12,11 @@ MAX_LABEL_BYTES = 128
 
 def program_name() -> str:
     """Return the name of the script or module. Labels are public, and any argument may be a secret."""
-    spec = getattr(sys.modules.get("__main__"), "__spec__", None)
+    main = sys.modules.get("__main__")  # Unlike sys.argv, a program does not edit it.
+    spec = getattr(main, "__spec__", None)
     module = spec.name.removesuffix(".__main__") if spec else "__main__"
-    script = next(iter(getattr(sys, "argv", ())), "")  # An embedded interpreter may have none.
-    path = (sys.executable or "python") if script in ("", "-", "-c") else script
+    script = getattr(main, "__file__", None)
+    path = (sys.executable or "python") if script in (None, "<stdin>") else str(script)
     name = os.path.basename(path) if module == "__main__" else module
     printable = "".join(filter(str.isprintable, name))
     return printable.encode()[:MAX_LABEL_BYTES].decode(errors="ignore")

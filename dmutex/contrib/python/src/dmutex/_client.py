@@ -101,7 +101,7 @@ class Client:
     def once(
         self, name: str, period: str, job: Callable[[Lease], object], *,
         attempts: int | None = None, retry_delay: float = 30.0, timeout: float | None = None,
-        ttl: float | None = None, max_hold: float | None = None,
+        label: str = "", ttl: float | None = None, max_hold: float | None = None,
     ) -> bool:
         """Call job(lease) under the lock, unless the job has succeeded in this period on any host.
 
@@ -112,8 +112,8 @@ class Client:
 
         A call starts the job at most once. If it loses the lock before that, it waits for the lock
         again. After another call's failure, it first waits for retry_delay seconds without the
-        lock, and each further failure doubles that. 0 retries at once. timeout and ttl are as in
-        lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
+        lock, and each further failure doubles that. 0 retries at once. timeout, label and ttl are
+        as in lock(), and the timeout includes the delay. Without a timeout, the call waits for 5 minutes
         while no agent responds. Without a quorum, it raises UnavailableError when its period has
         ended, but not within its first 10 minutes. With a timeout of 0, it also returns False while
         another caller is running the job for this period, although that run may still fail. The
@@ -140,7 +140,7 @@ class Client:
             request.update(scheduler_zones=zones, zone_is_chosen=len(period.split()) not in (1, 5))
         give_up_at = now() + min(seconds(timeout), MAX_JOB_WAIT)
         while True:
-            lock = self.lock(name, timeout=max(0, give_up_at - now()), ttl=ttl, max_hold=max_hold)
+            lock = self.lock(name, timeout=max(0, give_up_at - now()), label=label, ttl=ttl, max_hold=max_hold)
             lock._options["job"] = request
             lock._agent_wait = AGENT_WAIT if seconds(timeout) == math.inf else math.inf
             lock._timeout_note = timeout_note(seconds(timeout))

@@ -19,13 +19,21 @@ def with_zone(period: str) -> str:
         zone = (variable or os.readlink("/etc/localtime")).rpartition("zoneinfo/")[2]
         rules = zoneinfo.ZoneInfo(zone)
     except (OSError, ValueError, LookupError):
-        if variable in ("", "UTC") or (os.path.isabs(variable) and os.path.exists(variable)):
+        if variable in ("", "UTC") or _is_zone_file(variable):
             return period
         # The C library would silently take a misspelled zone for UTC.
         raise LockError(f"cannot load the time zone TZ={variable!r:.80}: "
                         "use a name such as UTC or Europe/Berlin", "bad_request") from None
     local = datetime.now().astimezone()
     return f"{period} {zone}" if local.astimezone(rules).utcoffset() == local.utcoffset() else period
+
+
+def _is_zone_file(path: str) -> bool:
+    if not (os.path.isabs(path) and os.path.isfile(path)):
+        return False
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        return file.read(4) == b"TZif"
+    return False
 
 
 def scheduler_zones(period: str) -> list[str]:
