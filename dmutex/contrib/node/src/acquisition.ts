@@ -77,7 +77,8 @@ export class Acquisition {
         const reply = await this.#poll(turn, isFirst);
         // A call that only awaits the members keeps its place, because further calls would slow them down.
         if (reply.secret || reply.holder || reply.deferred || reply.no_quorum) turn.place[Symbol.dispose]();
-        if (reply.secret || reply.holder || reply.deferred) this.#ticket?.noteQueued();
+        if (reply.secret || reply.holder) this.#ticket?.noteQueued();
+        if (reply.deferred) this.#ticket?.[Symbol.dispose](); // A job waits for its retry outside the queue.
         if (reply.secret) return await this.#adopt(turn.agent, reply, sent);
         if (reply.code !== "waiting") throw turn.agent.otherServer(200);
         if (reply.no_quorum && turn.hasOthers) throw new LockError("no_quorum", reply.message);

@@ -32,7 +32,10 @@ export class Order {
     const turn = group.queued ?? (line.length > 1 ? group.turn.promise : undefined);
     const queued = Promise.withResolvers<void>();
     if (kind === "exclusive") group.queued = turn?.then(() => queued.promise) ?? queued.promise;
+    let hasLeft = false;
     const leave = (): void => {
+      if (hasLeft) return;
+      hasLeft = true;
       queued.resolve();
       group.size--;
       while (line[0]?.size === 0) line.shift();

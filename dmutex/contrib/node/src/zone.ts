@@ -1,5 +1,5 @@
 // The wall clock and the time zones of this process. Some builds of Node.js lack Temporal, so this file uses Date.
-import { existsSync, readlinkSync } from "node:fs";
+import { readFileSync, readlinkSync, statSync } from "node:fs";
 import { isAbsolute } from "node:path";
 import { LockError } from "./errors.ts";
 
@@ -13,11 +13,12 @@ export function wallClock(): string {
 
 /** Returns the name of the time zone in a variable or a path, if there is such a zone. */
 export function zoneIn(text: string | undefined): string | undefined {
-  const zone = text?.replace(/^:?(.*zoneinfo\/)?/, "");
+  const zone = text?.replace(/^:?(.*zoneinfo\/)?(posix\/|right\/)?/, "");
   if (!zone || !/^[a-z]/i.test(zone)) return undefined;
   try {
-    Intl.DateTimeFormat("en", { timeZone: zone });
-    return zone;
+    const { timeZone } = Intl.DateTimeFormat("en", { timeZone: zone }).resolvedOptions();
+    const hasWrongCase = timeZone !== zone && timeZone.toLowerCase() === zone.toLowerCase(); // Only Intl accepts it.
+    return hasWrongCase ? undefined : zone;
   } catch {
     return undefined;
   }
@@ -31,12 +32,20 @@ export function machineZone(): string | undefined {
   }
 }
 
+function isZoneFile(path: string): boolean {
+  try {
+    return isAbsolute(path) && statSync(path).isFile() && readFileSync(path, "latin1").startsWith("TZif");
+  } catch {
+    return false;
+  }
+}
+
 /** Returns the time zone of this process, if it has a name. Node.js would silently take a misspelled one for UTC. */
 export function ownZone(): string | undefined {
   const variable = process.env.TZ?.replace(/^:/, "");
   if (variable === "") return "UTC";
   const zone = variable === undefined ? machineZone() : zoneIn(variable);
-  if (variable && !zone && !(isAbsolute(variable) && existsSync(variable))) {
+  if (variable && !zone && !isZoneFile(variable)) {
     const cure = "use a name such as UTC or Europe/Berlin";
     throw new LockError(
       "bad_request",

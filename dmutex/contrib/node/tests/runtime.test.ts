@@ -116,6 +116,14 @@ test("a failed job uses its attempts", async () => {
   assert.match((await agent.command("jobs", "failing").catch((error) => error)).stdout, /SyntaxError/);
 });
 
+test("a job that waits for its retry delays no other call", async () => {
+  await assert.rejects(once("deferred", "ever", { retryDelay: 60_000 }, () => JSON.parse("")), SyntaxError);
+  const retry = new AbortController();
+  const waiting = assert.rejects(once("deferred", "ever", { retryDelay: 60_000, signal: retry.signal }, assert.fail));
+  await lock("deferred", { mode: "shared", signal: AbortSignal.timeout(20_000) }, () => retry.abort());
+  await waiting;
+});
+
 test("the record of a stopped job names the request, and not the error that it has caused", async () => {
   const work = ({ signal }) => Promise.all([agent.command("unlock", "--wait", "0", "halted"), sleep(60_000, null, { signal })]);
   await assert.rejects(once("halted", "ever", work), { name: "AbortError" });
@@ -168,7 +176,7 @@ test("worker threads and the workers of cluster exclude each other", async () =>
 });
 
 test("a default label has none of the program's arguments", async () => {
-  const text = 'const { lock, watch } = require("dmutex"); lock("named", () => watch("named").next()).then(({ value }) => console.log(value[0].label))';
+  const text = 'const { lock, watch } = require("dmutex"); process.argv.shift(); lock("named", () => watch("named").next()).then(({ value }) => console.log(value[0].label))';
   writeFileSync(join(project, "named.cjs"), text);
   for (const [flags, label] of [[["named.cjs"], "named.cjs"], [["-e", text], "node"], [[`--eval=${text}`], "node"]]) {
     assert.equal(await start(process.execPath, [...flags, "/hunter2"], env).line(), label);

@@ -19,14 +19,14 @@ async function succeeds(text, variables = {}) {
 }
 
 test("a job has the time zone of its process, also without Temporal", async () => {
-  for (const [TZ, zone] of [["Asia/Kolkata"], [":America/St_Johns", "America/St_Johns"], ["", "UTC"]]) {
+  for (const [TZ, zone] of [["Asia/Kolkata"], [":America/St_Johns", "America/St_Johns"], ["posix/Asia/Tokyo", "Asia/Tokyo"], ["", "UTC"]]) {
     await succeeds(`await (await import("dmutex")).once("zoned ${TZ}", "daily", () => {});`, { TZ });
     assert.match((await agent.command("jobs", `zoned ${TZ}`, "--json")).stdout, new RegExp(`daily ${zone ?? TZ}`));
   }
 });
 
 test("a time zone that does not exist is refused, unless the period needs none", async () => {
-  for (const TZ of ["Europe/Berlni", "JST-9", "/none"]) {
+  for (const TZ of ["Europe/Berlni", "JST-9", "/none", "asia/tokyo", "/etc/passwd"]) {
     await succeeds(`const { once } = await import("dmutex");
       const { rejects } = await import("node:assert");
       await rejects(once("misspelled", "daily", () => {}), { code: "bad_request", message: /cannot load the time zone TZ=/ });
