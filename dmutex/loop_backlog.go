@@ -12,7 +12,7 @@ import (
 const (
 	// backlogPause is how long no call must have waited for admission before a backlog is over.
 	backlogPause = 2 * time.Second
-	// burstGap is how long no call must have waited between two bursts.
+	// burstGap is how long a caller must not have reported waiting calls between two bursts.
 	burstGap = 500 * time.Millisecond
 	// overloadAfter is how long a backlog must last to count as an overload, and not as a burst.
 	overloadAfter = 5 * time.Second
@@ -21,7 +21,8 @@ const (
 // backlog is the latest period during which calls have waited for admission.
 type backlog struct {
 	until      node.Instant
-	lasted     time.Duration // the time during which calls have waited, less the gaps between bursts
+	atCaller   node.Instant  // until when calls count as waiting in the process of a caller
+	lasted     time.Duration // the time during which calls have waited, less the time during which none has
 	overloaded bool
 }
 
@@ -30,6 +31,12 @@ func (l *loop) inBacklog() bool { return l.now < l.backlog.until }
 
 // noteBacklog records that a call waits for admission, in this node or in the caller's process.
 func (l *loop) noteBacklog() { l.backlog.until = l.after(backlogPause) }
+
+// noteBacklogOfCaller records that a caller has reported calls that wait in its own process.
+func (l *loop) noteBacklogOfCaller() {
+	l.noteBacklog()
+	l.backlog.atCaller = l.after(burstGap)
+}
 
 // backlogCalls returns the number of calls that wait for admission in this process.
 func (l *loop) backlogCalls() int {
@@ -42,17 +49,19 @@ func (l *loop) isCongested() bool {
 	return loaded && l.core.Responsive()
 }
 
-// checkBacklog is the periodic check that reports a lasting overload to the core.
+// checkBacklog is the periodic check that reports a lasting overload to the core. It samples the queues,
+// because on a noisy link some call of a light load waits for a moment between any two checks.
 func (l *loop) checkBacklog() {
 	fewQueries := min(l.queries.Len()+l.statusQueries.Len(), proxy.MaxInspections) // These say nothing about locks.
-	if l.backlogCalls() > fewQueries {
+	isWaiting := l.backlogCalls() > fewQueries
+	if isWaiting {
 		l.noteBacklog()
 	}
 	b, interval := &l.backlog, l.owner.ttl.checkInterval()
 	switch {
 	case !l.inBacklog(), !l.core.Responsive(): // An outage is not an overload.
-		*b = backlog{until: b.until}
-	case l.since(b.until)+backlogPause > burstGap, l.admission.Futile(l.uptime()):
+		*b = backlog{until: b.until, atCaller: b.atCaller}
+	case !isWaiting && l.now > b.atCaller, l.admission.Futile(l.uptime()):
 		b.lasted = max(0, b.lasted-interval)
 	default:
 		b.lasted += interval

@@ -53,6 +53,9 @@ func TestLightLoads(t *testing.T) {
 	testsize.LeaveToCI(t)
 	rows := sample(lightRows(), 4)
 	results := serveLightLoads(t, rows)
+	if t.Failed() { // The mean of a row that has failed lacks its further seeds.
+		return
+	}
 	if *record != "" {
 		text, _ := json.Marshal(results) // Numbers cannot fail to encode.
 		if err := os.WriteFile(*record, text, 0o600); err != nil {
@@ -162,6 +165,19 @@ func TestColdBurst(t *testing.T) {
 		w.t.Logf("%v: 1,000 locks at once take %v", w.row, took)
 		if limit := map[way]time.Duration{embedded: 7, connect: 10}[w.way] * w.roundTrip; took > limit {
 			w.t.Errorf("want at most %v", limit)
+		}
+	})
+}
+
+// Some call waits between any two checks of the backlog, but at most times none does.
+func TestBriefWaitsAreNoOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := boot(t, row{roundTrip: ms, link: wide, kind: locks(), way: embedded}, *seed)
+		for i := range 30 {
+			w.burst(100)
+			if time.Sleep(300 * ms); w.reportsOverload() {
+				t.Fatalf("the status reports an overload after %d bursts", i+1)
+			}
 		}
 	})
 }
