@@ -14,7 +14,11 @@ import (
 
 // runJob calls f with a context that ends with held, at a request to step down, and after maxHold. It
 // records the result even if f panics or ctx has ended.
-func (l *Lease) runJob(ctx, held context.Context, maxHold time.Duration, f func(context.Context, *Lease) error) (err error) {
+func (l *Lease) runJob(
+	ctx, held context.Context,
+	maxHold time.Duration,
+	f func(context.Context, *Lease) error,
+) (err error) {
 	held, endsInTime := l.limitJob(ctx, held, maxHold)
 	run, stop := withEndOf(held, l.state.stepDownContext())
 	defer stop()
