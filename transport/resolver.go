@@ -21,9 +21,6 @@ const (
 	// maxLookupWait is how long after its start a lookup may delay a dial. A healthy name server
 	// answers sooner, so the dial then uses the current address.
 	maxLookupWait = 250 * time.Millisecond
-	// lookupTimeout limits one lookup. It is long because the system's resolver waits up to 10 s
-	// for each name server before it tries the next.
-	lookupTimeout = 30 * time.Second
 	// dialRefresh is the age at which a dial triggers a new lookup. It is also the retry interval
 	// after a failed lookup. backgroundRefresh is the age at which Known and LookupFailure trigger
 	// one.
@@ -48,13 +45,10 @@ type Resolver struct {
 
 // host is the cache entry of one name. Resolver.mu guards it.
 type host struct {
-	known        []netip.AddrPort // last known addresses, the preferred one first
-	err          error            // error of the last lookup
-	failingSince time.Time        // start of the first lookup in the current series of failures
-	lastUsed     time.Time        // when the entry was last used
-	began        time.Time        // start of the last lookup
-	ended        time.Time        // end of the last lookup
-	running      chan struct{}    // closed when the running lookup ends; nil if none is running
+	addrcache.Lookups
+
+	known    []netip.AddrPort // last known addresses, the preferred one first
+	lastUsed time.Time        // when the entry was last used
 }
 
 // NewResolver returns a Resolver that uses lookup, which is usually [addrcache.SystemLookup]. The
@@ -173,11 +167,11 @@ func (r *Resolver) find(
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.refresh(addr, dialRefresh)
-	if restored := h.ended.IsZero() && len(h.known) > 0; restored {
-		return slices.Clone(h.known), h.running, nil
+	if restored := h.Ended.IsZero() && len(h.known) > 0; restored {
+		return slices.Clone(h.known), h.Running, nil
 	}
-	busy := h.running
-	if left := time.Until(h.began.Add(maxLookupWait)); busy != nil && left > 0 {
+	busy := h.Running
+	if left := time.Until(h.Began.Add(maxLookupWait)); busy != nil && left > 0 {
 		r.mu.Unlock()
 		select {
 		case <-busy:
@@ -199,7 +193,7 @@ func (r *Resolver) LookupFailure(addr string) (since time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.refresh(addr, backgroundRefresh)
-	return h.failingSince, h.err
+	return h.FailingSince, h.Err
 }
 
 // noAddress returns nil if an address is known, and otherwise the reason why none is.
@@ -207,8 +201,8 @@ func (h *host) noAddress(addr string) error {
 	switch {
 	case len(h.known) > 0:
 		return nil
-	case h.err != nil:
-		return h.err
+	case h.Err != nil:
+		return h.Err
 	}
 	return errUnknown(addr)
 }
@@ -228,18 +222,13 @@ func (r *Resolver) refresh(addr string, age time.Duration) *host {
 		h = &host{}
 		r.hosts[addr] = h
 	}
-	if h.err != nil {
+	if h.Err != nil {
 		age = dialRefresh
 	}
-	now := time.Now()
-	h.lastUsed = now
-	fresh := !h.ended.IsZero() && now.Sub(h.ended) < age
-	if h.running != nil || r.ctx.Err() != nil || fresh {
-		return h
+	h.lastUsed = time.Now()
+	if r.ctx.Err() == nil && h.Begin(age) {
+		r.wg.Go(func() { r.resolve(addr, h) })
 	}
-	h.began = now
-	h.running = make(chan struct{})
-	r.wg.Go(func() { r.resolve(addr, h) })
 	return h
 }
 
@@ -255,29 +244,20 @@ func (r *Resolver) makeRoom() {
 
 // resolve runs one lookup and stores its result.
 func (r *Resolver) resolve(addr string, h *host) {
-	ctx, cancel := context.WithTimeout(r.ctx, lookupTimeout)
-	defer cancel()
-	found, err := r.lookup(ctx, addr)
-	if err == nil && len(found) == 0 {
-		err = &net.DNSError{Err: "the host has no address", Name: addr, IsNotFound: true}
+	lookup := func(ctx context.Context) ([]netip.AddrPort, error) {
+		found, err := r.lookup(ctx, addr)
+		if err == nil && len(found) == 0 {
+			err = &net.DNSError{Err: "the host has no address", Name: addr, IsNotFound: true}
+		}
+		return found, err
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	close(h.running)
-	if err != nil && h.err == nil {
-		h.failingSince = h.began
-	}
-	h.running = nil
-	h.ended = time.Now()
-	h.err = err
-	if err != nil {
-		return // Keep the previous addresses.
-	}
-	fresh := slices.Clone(found[:min(len(found), maxAddresses)])
-	if len(h.known) > 0 { // The address in use stays first.
-		swapToFront(fresh, h.known[0])
-	}
-	h.known = fresh
+	h.Run(r.ctx, &r.mu, lookup, func(found []netip.AddrPort) {
+		fresh := slices.Clone(found[:min(len(found), maxAddresses)])
+		if len(h.known) > 0 { // The address in use stays first.
+			swapToFront(fresh, h.known[0])
+		}
+		h.known = fresh
+	})
 }
 
 // prefer moves an address that accepted a connection to the front, so that the next dial tries it

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 const namedPeer = "h2.example:7970"
@@ -105,7 +107,7 @@ func TestDialSurvivesNameServerOutage(t *testing.T) {
 		s.dead = []netip.AddrPort{at(1)}
 		wantDial(t, s, r, "the peer is gone, too", true, time.Second, at(1), at(1), at(1), at(1))
 		s.dead = nil
-		time.Sleep(2 * lookupTimeout)
+		time.Sleep(2 * addrcache.LookupTimeout)
 		synctest.Wait()            // Let the lookup that has just timed out finish.
 		s.answer, s.delay = nil, 0 // The name server returns errors.
 		wantDial(t, s, r, "refused", false, 0, at(1))

@@ -1,5 +1,5 @@
 // Package addrcache saves resolved host names in a file, so that a process can restart without
-// waiting for a name server.
+// waiting for a name server. [Lookups] keeps a running process from waiting for one.
 package addrcache
 
 import (

@@ -18,6 +18,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 const (
@@ -42,10 +43,8 @@ type address struct {
 	renewals   *http.Transport // See [Client.transportFor].
 
 	// The mutex of the agentList guards these fields.
-	agents    []agent
-	lookingUp chan struct{} // Closed when the running lookup ends, or nil if no lookup is running.
-	lookedUp  time.Time     // The end of the last lookup.
-	lookupErr error         // The outcome of the last lookup.
+	agents  []agent
+	lookups addrcache.Lookups
 }
 
 // agent is one IP address and port of an address. A lease keeps its agent, so a later answer of the

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/transport/x/addrcache"
 )
 
 func TestCallerNeverFallsBackFromASocketToAPortOfItsHost(t *testing.T) {
@@ -27,7 +28,7 @@ func TestCallerNeverFallsBackFromASocketToAPortOfItsHost(t *testing.T) {
 			IsOwnIP: func(ip netip.Addr) bool { return ip == own },
 			Lookup:  func(context.Context, string, string) ([]netip.Addr, error) { return []netip.Addr{own, own.Next()}, nil },
 		})
-		agents, err := c.agents.ranked(t.Context(), lookupTimeout)
+		agents, err := c.agents.ranked(t.Context(), addrcache.LookupTimeout)
 		var got []string
 		for _, a := range agents {
 			got = append(got, a.String())

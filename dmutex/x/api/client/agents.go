@@ -16,8 +16,6 @@ import (
 const (
 	// maxAgents limits the number of addresses, and the number of agents that a client uses.
 	maxAgents = 64
-	// lookupTimeout limits a lookup. Each name server that does not answer delays a lookup by 5 s.
-	lookupTimeout = 30 * time.Second
 	// lookupPatience is how long a slow lookup of one name delays the use of the other addresses.
 	lookupPatience = time.Second
 	// A name is looked up again when its answer is older than maxAnswerAge. After a failure of an
@@ -152,7 +150,7 @@ func (l *agentList) hasSeveral() bool { return len(l.known()) > 1 }
 func (l *agentList) awaitLookups(ctx context.Context, timeout time.Duration) error {
 	l.refresh(ctx, minAnswerAge)
 	for began := time.Now(); ctx.Err() == nil; {
-		i := slices.IndexFunc(l.addresses, func(a *address) bool { return a.lookingUp != nil })
+		i := slices.IndexFunc(l.addresses, func(a *address) bool { return a.lookups.Running != nil })
 		left := timeout - time.Since(began)
 		if len(l.all) > 0 {
 			left = min(timeout/2, lookupPatience) - time.Since(began)
@@ -160,7 +158,7 @@ func (l *agentList) awaitLookups(ctx context.Context, timeout time.Duration) err
 		if i < 0 || left <= 0 {
 			break
 		}
-		done := l.addresses[i].lookingUp
+		done := l.addresses[i].lookups.Running
 		l.mu.Unlock()
 		select {
 		case <-done:
@@ -176,7 +174,7 @@ func (l *agentList) awaitLookups(ctx context.Context, timeout time.Duration) err
 	slow := &net.DNSError{Name: first.host, Err: "the name server does not answer", IsTimeout: true}
 	return cmp.Or[error](context.Cause(ctx), &UnreachableError{
 		Addr: first.hostPort,
-		Err:  cmp.Or[error](first.lookupErr, slow),
+		Err:  cmp.Or[error](first.lookups.Err, slow),
 	})
 }
 
@@ -184,8 +182,7 @@ func (l *agentList) awaitLookups(ctx context.Context, timeout time.Duration) err
 // l.mu.
 func (l *agentList) refresh(ctx context.Context, age time.Duration) {
 	for _, a := range l.addresses {
-		if a.isName && a.lookingUp == nil && time.Since(a.lookedUp) >= age {
-			a.lookingUp = make(chan struct{})
+		if a.isName && a.lookups.Begin(age) {
 			go l.lookUp(context.WithoutCancel(ctx), a)
 		}
 	}
@@ -193,22 +190,14 @@ func (l *agentList) refresh(ctx context.Context, age time.Duration) {
 
 // lookUp resolves the host of an address, and replaces its agents if the lookup succeeds.
 func (l *agentList) lookUp(ctx context.Context, a *address) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	ips, err := l.lookup(ctx, "ip", a.host)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err == nil && len(ips) > 0 {
+	lookup := func(ctx context.Context) ([]netip.Addr, error) { return l.lookup(ctx, "ip", a.host) }
+	a.lookups.Run(ctx, &l.mu, lookup, func(ips []netip.Addr) {
 		a.agents = nil
 		for _, ip := range ips[:min(len(ips), maxAgents)] {
 			a.agents = append(a.agents, a.agentAt(ip))
 		}
 		l.collect()
-	}
-	close(a.lookingUp)
-	a.lookingUp = nil
-	a.lookedUp = time.Now()
-	a.lookupErr = err
+	})
 }
 
 // collect rebuilds l.all. The order is pseudorandom, so that callers spread over the agents, and
