@@ -20,7 +20,7 @@ func (l *Lease) runJob(
 	f func(context.Context, *Lease) error,
 ) (err error) {
 	held, endsInTime := l.limitJob(ctx, held, maxHold)
-	run, stop := withEndOf(held, l.state.stepDownContext())
+	run, stop := async.WithEndOf(held, l.state.StepDownContext())
 	defer stop()
 	failure := errors.New("the function did not return")
 	defer func() {
@@ -33,10 +33,10 @@ func (l *Lease) runJob(
 				WithCause(unrecorded)
 		}
 	}()
-	err = f(notingContext{run, &l.state.isListening}, l)
+	err = f(notingContext{run, &l.state.IsListening}, l)
 	failure = cmp.Or(err, context.Cause(held))
-	if l.state.isListening.Load() { // Otherwise f has done all of its work, despite a request to stop.
-		failure = cmp.Or(failure, context.Cause(l.state.stepDownContext()))
+	if l.state.IsListening.Load() { // Otherwise f has done all of its work, despite a request to stop.
+		failure = cmp.Or(failure, context.Cause(l.state.StepDownContext()))
 	}
 	return err
 }
@@ -65,21 +65,21 @@ func (l *Lease) limitJob(ctx, run context.Context, d time.Duration) (_ context.C
 	if d <= 0 {
 		return run, func() bool { return true }
 	}
-	l.state.maxHold = d
+	l.state.MaxHold = d
 	run, stop := context.WithCancelCause(run)
 	timer := time.AfterFunc(d, func() {
-		stop(l.state.loss(l.ID(), Error{Reason: status.ReasonOverdue}))
-		ctx, cancel := context.WithTimeout(ctx, l.backend.ttl())
+		stop(l.state.Loss(l.ID(), Error{Reason: status.ReasonOverdue}))
+		ctx, cancel := context.WithTimeout(ctx, l.backend.TTL())
 		defer cancel()
 		_ = l.recordResult(ctx, wire.FinalError("stopped after WithMaxHold")) // Without it, the run has failed too.
-		l.backend.endAfter(0)
+		l.backend.EndAfter(0)
 	})
 	return run, func() bool {
 		if timer.Stop() {
 			stop(nil)
 			return true
 		}
-		<-l.state.ended
+		<-l.state.Ended
 		return false
 	}
 }
@@ -87,9 +87,9 @@ func (l *Lease) limitJob(ctx, run context.Context, d time.Duration) (_ context.C
 // recordResult records the result of a job. After a request to step down, it retries for one more
 // lease TTL, as "dmutex lock" does.
 func (l *Lease) recordResult(ctx context.Context, failure error) error {
-	patience, stop := async.Outlasting(l.state.stepDownContext(), l.backend.ttl)
+	patience, stop := async.Outlasting(l.state.StepDownContext(), l.backend.TTL)
 	defer stop()
-	ctx, stop = withEndOf(ctx, patience)
+	ctx, stop = async.WithEndOf(ctx, patience)
 	defer stop()
-	return l.backend.recordResult(ctx, failure)
+	return l.backend.RecordResult(ctx, failure)
 }

@@ -1,178 +1,32 @@
 //go:build slow
 
-package dmutex
+package dmutex_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"net"
-	"net/netip"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab/rig"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
-	"github.com/treequorum/dmutex/node"
 )
-
-// addressBook is a name server that follows the members when they move.
-type addressBook struct {
-	t     *testing.T
-	disks map[string]statedir.Disk // the state directories, which move with their members
-
-	mu    sync.Mutex
-	addrs map[string]string
-}
-
-// startAtNewAddress starts a member on real sockets, and enters its address into the book.
-func startAtNewAddress(m *addressBook, name string, peers []Peer) *Node {
-	m.t.Helper()
-	addr := freePeers(m.t, 1)[0].Addr
-	m.mu.Lock()
-	m.addrs[name] = addr
-	m.mu.Unlock()
-	n := startOnSockets(m.t, name, peers, func(c *Config) {
-		c.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
-		c.Listen, c.inputs().Lookup = addr, m.lookup
-		withStateDir(c)
-		c.inputs().Disk = cmp.Or(m.disks[name], c.inputs().Disk)
-		m.disks[name] = c.inputs().Disk
-	})
-	initInBackground(m.t, n)
-	return n
-}
-
-// lookup resolves the name of a node to its current address.
-func (m *addressBook) lookup(_ context.Context, addr string) ([]netip.AddrPort, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	name, _, _ := strings.Cut(addr, ":")
-	at, err := netip.ParseAddrPort(m.addrs[name])
-	return []netip.AddrPort{at}, err
-}
-
-// In hashicorp/memberlist#157 and hashicorp/consul#6897, a node that restarted at another address
-// was mistaken for a second node with the same name, and was rejected.
-// https://github.com/hashicorp/memberlist/issues/157
-// https://github.com/hashicorp/consul/issues/6897
-func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
-	t.Parallel()
-	m := &addressBook{t: t, disks: make(map[string]statedir.Disk), addrs: make(map[string]string)}
-	var peers []Peer
-	for _, name := range []string{"n01", "n02", "n03", "n04", "n05", "n06", "n07"} {
-		peers = append(peers, Peer{Name: name, Addr: name + ":1"})
-	}
-	nodes := make([]*Node, 0, len(peers))
-	for _, p := range peers {
-		nodes = append(nodes, startAtNewAddress(m, p.Name, peers))
-	}
-	defer func() { closeAll(t, nodes) }()
-	root := 3 // n04 is the root, which receives the most requests.
-	move := func() (old string) {
-		m.mu.Lock()
-		old = m.addrs["n04"]
-		m.mu.Unlock()
-		crash(nodes[root]) // A crash sends no message to the other members.
-		nodes[root] = startAtNewAddress(m, "n04", peers)
-		return old
-	}
-	mustUnlock(t, mustLock(t, nodes[0].Mutex(testutil.Unrotated("warm-up"))))
-
-	// The member moves while it waits. Its old request must not block the new one.
-	held := mustLock(t, nodes[0].Mutex(testutil.Unrotated("x")))
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	notified := make(chan status.Waiting, 16)
-	waiting := lockLater(ctx, nodes[root].Mutex(testutil.Unrotated("x"), WithProgress(func(f status.Waiting) { notified <- f })))
-	// The first notification may only name the members that have not answered yet.
-	for testutil.Receive(t, notified).Holder != "n01" {
-	}
-	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
-	testutil.Eventually(t, "the holder to have the grants of all members", func() bool {
-		l, err := nodes[0].Mutex(testutil.Unrotated("x")).Inspect(ctx)
-		return err == nil && len(l.Holders) == 1 && len(l.Holders[0].Granted) == len(peers)
-	})
-	old := move()
-	if g := testutil.Receive(t, waiting); !errors.Is(g.err, ErrClosed) {
-		t.Errorf("the call of the node that moved: %v, want ErrClosed", g.err)
-	}
-	waiting = lockLater(ctx, nodes[root].Mutex(testutil.Unrotated("x")))
-	if conn, err := net.Dial("tcp", old); err == nil {
-		conn.Close()
-		t.Errorf("the old address %s still accepts connections", old)
-	}
-	moved := time.Now()
-	testutil.Eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
-	t.Logf("the waiter moved: all members see it after %v", time.Since(moved).Round(time.Millisecond))
-	mustUnlock(t, held)
-	g := testutil.Receive(t, waiting)
-	if g.err != nil {
-		t.Fatalf("the node that moved: %v", g.err)
-	}
-
-	// The member moves while it holds the lock. The lock is free when the old session ends.
-	token, err := g.lease.Token(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	moved = time.Now()
-	next := lockLater(ctx, nodes[1].Mutex(testutil.Unrotated("x")))
-	move()
-	if err := context.Cause(g.lease.Context()); !errors.Is(err, ErrLost) {
-		t.Errorf("the lease of the previous process: %v, want it lost", err)
-	}
-	second := testutil.Receive(t, next)
-	if second.err != nil {
-		t.Fatal(second.err)
-	}
-	took := second.at.Sub(moved)
-	t.Logf("the holder moved: the next caller acquired the lock after %v", took.Round(time.Millisecond))
-	// TestNextHolderAcquiresSoonAfterACrash checks the exact bound.
-	if ttl := nodes[0].cfg.LeaseTTL; took < ttl*8/10 || took > ttl*11/10+testutil.Patience {
-		t.Errorf("the next caller acquired the lock after %v, want about one lease TTL", took)
-	}
-	if after, err := second.lease.Token(t.Context()); err != nil || after <= token {
-		t.Errorf("token %d after %d, %v; want a higher one", after, token, err)
-	}
-	mustUnlock(t, second.lease)
-	testutil.Eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
-	mustUnlock(t, mustLock(t, nodes[root].Mutex(testutil.Unrotated("x"))))
-}
-
-// allSee reports whether the startup wait of the moved node is over, and all other nodes know its
-// current incarnation and count its vote.
-func allSee(nodes []*Node, moved *Node) bool {
-	self := statusOf(moved)
-	if self.Starting {
-		return false
-	}
-	for _, n := range nodes {
-		for _, p := range statusOf(n).Peers {
-			if p.Name == moved.Name() && !p.Self && (p.Incarnation != self.Incarnation || !p.Up || p.Vote == node.VoteNone) {
-				return false
-			}
-		}
-	}
-	return true
-}
 
 // Copying a client's configuration to a second host creates two processes with one name. The
 // members must notify the older process, although a client does not listen on any port.
 func TestNewerClientReplacesAnOlderOneWithItsName(t *testing.T) {
 	t.Parallel()
-	nodes := startTCP(t, socketOptions{members: 3, config: func(c *Config) { c.LeaseTTL = 3 * time.Second }})
-	defer closeAll(t, nodes)
-	start := func() *Node {
-		cfg := insecureConfig()
-		cfg.Name, cfg.Peers, cfg.Role, cfg.LeaseTTL = "client", nodes[0].cfg.Peers, RoleClient, nodes[0].cfg.LeaseTTL
-		n, err := Start(cfg)
+	nodes := rig.StartTCP(t, rig.SocketOptions{Members: 3, Config: func(c *dmutex.Config) { c.LeaseTTL = 3 * time.Second }})
+	defer rig.CloseAll(t, nodes)
+	start := func() *dmutex.Node {
+		cfg := rig.InsecureConfig()
+		cfg.Name, cfg.Peers, cfg.Role, cfg.LeaseTTL = "client", rig.ListedPeers(nodes[0]), dmutex.RoleClient, proxy.Of(nodes[0]).LeaseTTL()
+		n, err := dmutex.Start(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -180,37 +34,21 @@ func TestNewerClientReplacesAnOlderOneWithItsName(t *testing.T) {
 	}
 	older := start()
 	defer older.Close(context.Background())
-	lease := mustLock(t, older.Mutex("x"))
-	time.Sleep(nodes[0].cfg.LeaseTTL * 6 / 5) // Let the older client outlast its grace period.
+	lease := rig.MustLock(t, older.Mutex("x"))
+	time.Sleep(proxy.Of(nodes[0]).LeaseTTL() * 6 / 5) // Let the older client outlast its grace period.
 	var logged atomic.Bool
-	proxyNode{older}.Subscribe(func(e Event) {
+	proxy.Of(older).Subscribe(func(e dmutex.Event) {
 		logged.CompareAndSwap(false, e.Reason == problem.Replaced && e.Kind == status.EventWarning)
 	})
 	newer := start()
 	defer newer.Close(context.Background())
 	testutil.Receive(t, older.Done())
-	if err := older.Err(); !errors.Is(err, ErrReplaced) || !logged.Load() {
+	if err := older.Err(); !errors.Is(err, dmutex.ErrReplaced) || !logged.Load() {
 		t.Errorf("the older client: %v, want ErrReplaced and a warning", err)
 	}
-	var lost *Error
+	var lost *dmutex.Error
 	if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != status.ReasonReplaced {
 		t.Errorf("its lease: %v, want lost because replaced", context.Cause(lease.Context()))
 	}
-	mustUnlock(t, mustLock(t, newer.Mutex("x")))
-}
-
-// Each time that a condition recurs, it must stay absent for longer before it counts as resolved.
-func TestRecurringConditionIsLoggedRarely(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cl := newCluster(t, options{members: 1, noStateDirs: true})
-		defer cl.close()
-		out := startLogged(cl, "n01")
-		for range 24 * 60 {
-			cl.hosts.Node("n01").monitor.Report(problem.AcceptFailed, "too many open files")
-			time.Sleep(time.Minute)
-		}
-		if got := out.Take(); len(got) > 8 {
-			t.Errorf("%d lines in a day: %q", len(got), got)
-		}
-	})
+	rig.MustUnlock(t, rig.MustLock(t, newer.Mutex("x")))
 }

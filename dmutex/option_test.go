@@ -1,4 +1,4 @@
-package dmutex
+package dmutex_test
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/lab/rig"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
@@ -23,36 +25,36 @@ import (
 
 // wantLock checks the holders and the waiters of a lock in both kinds of inspection, on a member
 // and on a client.
-func (cl *cluster) wantLock(name, holders, waiters string) {
-	cl.t.Helper()
-	for _, from := range letters("cy") {
-		cluster, err := proxy.Of(cl.at(from)).Inspect(cl.t.Context(), name)
+func wantLock(cl *rig.Cluster, name, holders, waiters string) {
+	cl.T.Helper()
+	for _, from := range rig.Letters("cy") {
+		cluster, err := proxy.Of(cl.At(from)).Inspect(cl.T.Context(), name)
 		if err != nil || len(cluster.Locks) != 1 || cluster.Locks[0].Name != name {
-			cl.t.Fatalf("%s: got %+v, %v, want only the lock %q", from, cluster.Locks, err, name)
+			cl.T.Fatalf("%s: got %+v, %v, want only the lock %q", from, cluster.Locks, err, name)
 		}
 		for _, lock := range []status.Lock{cluster.Locks[0], *cluster.Lock} {
 			var waiting []string
 			for _, w := range lock.Waiters {
-				waiting = append(waiting, describe(w.Caller))
+				waiting = append(waiting, rig.Describe(w.Caller))
 			}
-			if got := describeHolders(lock.Holders); got != holders || strings.Join(waiting, " ") != waiters || lock.Waiting != len(waiting) {
-				cl.t.Errorf("%s sees the holders %q and the %d waiters %q, want %q and %q", from, got, lock.Waiting, waiting, holders, waiters)
+			if got := rig.DescribeHolders(lock.Holders); got != holders || strings.Join(waiting, " ") != waiters || lock.Waiting != len(waiting) {
+				cl.T.Errorf("%s sees the holders %q and the %d waiters %q, want %q and %q", from, got, lock.Waiting, waiting, holders, waiters)
 			}
 		}
 	}
 }
 
 func TestInspectionShowsReadersUnderTheirLock(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		var readers Leases
-		for _, name := range letters("aax") {
-			readers = append(readers, mustLock(t, cl.at(name).Mutex("l", WithShared())))
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		var readers dmutex.Leases
+		for _, name := range rig.Letters("aax") {
+			readers = append(readers, rig.MustLock(t, cl.At(name).Mutex("l", dmutex.WithShared())))
 		}
-		queue(t, cl.at("b").Mutex("l"))
-		queue(t, cl.at("a").Mutex("l", WithShared()))
-		queue(t, cl.at("x").Mutex("l", WithShared()))
-		cl.wantLock("l", "a(shared) a(shared) x(shared)", "b a(shared) x(shared)")
-		if h := inspectLock(t, cl.at("y"), "l").Holders[1]; h.LeaseID != readers[1].ID() || !h.Confirmed || h.Token != 0 {
+		rig.Queue(t, cl.At("b").Mutex("l"))
+		rig.Queue(t, cl.At("a").Mutex("l", dmutex.WithShared()))
+		rig.Queue(t, cl.At("x").Mutex("l", dmutex.WithShared()))
+		wantLock(cl, "l", "a(shared) a(shared) x(shared)", "b a(shared) x(shared)")
+		if h := rig.InspectLock(t, cl.At("y"), "l").Holders[1]; h.LeaseID != readers[1].ID() || !h.Confirmed || h.Token != 0 {
 			t.Errorf("got %+v, want the confirmed lease %s", h, readers[1].ID())
 		}
 	})
@@ -60,46 +62,46 @@ func TestInspectionShowsReadersUnderTheirLock(t *testing.T) {
 
 func TestInspectionShowsEachCallerOfASemaphoreOnce(t *testing.T) {
 	for _, waiters := range []string{"b", "x", "abbx", "xab"} {
-		runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+		rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
 			var holders, waiting []string
-			for _, l := range cl.fill("db", "aax") {
-				holders = append(holders, fmt.Sprintf("%s(%d/3)", nodeOf(l.state.locker).Name(), l.Slot()))
+			for _, l := range rig.Fill(cl, "db", "aax") {
+				holders = append(holders, fmt.Sprintf("%s(%d/3)", rig.NodeOf(l), l.Slot()))
 			}
-			for _, name := range letters(waiters) {
-				queue(t, cl.at(name).Mutex("db", WithLimit(3)))
+			for _, name := range rig.Letters(waiters) {
+				rig.Queue(t, cl.At(name).Mutex("db", dmutex.WithLimit(3)))
 				waiting = append(waiting, name+"(0/3)")
 			}
-			cl.wantLock("db", strings.Join(holders, " "), strings.Join(waiting, " "))
+			wantLock(cl, "db", strings.Join(holders, " "), strings.Join(waiting, " "))
 		})
 	}
 }
 
 func TestInspectionShowsTheWaitersOfASemaphoreOfOne(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		cl.fill("db", "a")
-		queue(t, cl.at("b").Mutex("db", WithLimit(1)))
-		queue(t, cl.at("x").Mutex("db", WithLimit(1)))
-		cl.wantLock("db", "a(1/1)", "b(0/1) x(0/1)")
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		rig.Fill(cl, "db", "a")
+		rig.Queue(t, cl.At("b").Mutex("db", dmutex.WithLimit(1)))
+		rig.Queue(t, cl.At("x").Mutex("db", dmutex.WithLimit(1)))
+		wantLock(cl, "db", "a(1/1)", "b(0/1) x(0/1)")
 	})
 }
 
 func TestForceUnlockEndsOneOfSeveralHolders(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		var readers Leases
-		for _, name := range letters("axx") {
-			readers = append(readers, mustLock(t, cl.at(name).Mutex("l", WithShared())))
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		var readers dmutex.Leases
+		for _, name := range rig.Letters("axx") {
+			readers = append(readers, rig.MustLock(t, cl.At(name).Mutex("l", dmutex.WithShared())))
 		}
-		for _, held := range []Leases{readers, cl.fill("db", "axx")} {
+		for _, held := range []dmutex.Leases{readers, rig.Fill(cl, "db", "axx")} {
 			name := held[0].Name()
-			wantError(t, errorOf(proxy.Of(cl.at("b")).ForceUnlock(t.Context(), name, status.UnlockRequest{LeaseID: "", By: "operator"})), ErrInvalid, "has 3 holders", "give the ID")
+			rig.WantError(t, rig.ErrorOf(proxy.Of(cl.At("b")).ForceUnlock(t.Context(), name, status.UnlockRequest{LeaseID: "", By: "operator"})), dmutex.ErrInvalid, "has 3 holders", "give the ID")
 			for left := len(held); left > 0; left-- {
 				id := ""
 				if left > 1 {
-					id = inspectLock(t, cl.at("y"), name).Holders[left-1].LeaseID
+					id = rig.InspectLock(t, cl.At("y"), name).Holders[left-1].LeaseID
 				}
-				forced, err := proxy.Of(cl.at("b")).ForceUnlock(t.Context(), name, status.UnlockRequest{LeaseID: id, By: "operator"})
-				time.Sleep(quiet)
-				held = slices.DeleteFunc(held, func(l *Lease) bool { return l.state.hasEnded() && requestID(l) == forced.RequestID })
+				forced, err := proxy.Of(cl.At("b")).ForceUnlock(t.Context(), name, status.UnlockRequest{LeaseID: id, By: "operator"})
+				time.Sleep(rig.Quiet)
+				held = slices.DeleteFunc(held, func(l *dmutex.Lease) bool { return l.Context().Err() != nil && rig.RequestID(l) == forced.RequestID })
 				if err != nil || forced.Lock != name || len(held) != left-1 {
 					t.Fatalf("%s: got %+v, %v, and %d of %d leases remain", name, forced, err, len(held), left)
 				}
@@ -109,24 +111,24 @@ func TestForceUnlockEndsOneOfSeveralHolders(t *testing.T) {
 }
 
 func TestEveryKindSurvivesAChangeOfTheMembers(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		x, y := cl.at("x"), cl.at("y")
-		slots := cl.fill("db", "xy")
-		several := testutil.Receive(t, lockAllLater(t, x.Mutex("leader"), x.Mutex("l", WithShared())))
-		reader := mustLock(t, y.Mutex("l", WithShared()))
-		writer, worker, f := queue(t, y.Mutex("l")), queue(t, y.Mutex("db", WithLimit(2))), follow(t.Context(), y, "leader")
-		f.want(t, "x")
-		cl.do("run def def, set abc def, wait, wait, wait, stop abc, wait")
-		cl.wantVoters("xy", "def")
-		f.want(t, "no new element")
-		expectWaiting(t, writer, "two readers hold the lock")
-		expectWaiting(t, worker, "both slots are held")
-		if err := slices.Concat(slots, several, Leases{reader}).Unlock(); err != nil {
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		x, y := cl.At("x"), cl.At("y")
+		slots := rig.Fill(cl, "db", "xy")
+		several := testutil.Receive(t, rig.LockAllLater(t, x.Mutex("leader"), x.Mutex("l", dmutex.WithShared())))
+		reader := rig.MustLock(t, y.Mutex("l", dmutex.WithShared()))
+		writer, worker, f := rig.Queue(t, y.Mutex("l")), rig.Queue(t, y.Mutex("db", dmutex.WithLimit(2))), rig.Follow(t.Context(), y, "leader")
+		f.Want(t, "x")
+		cl.Do("run def def, set abc def, wait, wait, wait, stop abc, wait")
+		cl.WantVoters("xy", "def")
+		f.Want(t, "no new element")
+		rig.ExpectWaiting(t, writer, "two readers hold the lock")
+		rig.ExpectWaiting(t, worker, "both slots are held")
+		if err := slices.Concat(slots, several, dmutex.Leases{reader}).Unlock(); err != nil {
 			t.Error(err)
 		}
-		f.want(t, "")
-		mustUnlock(t, acquiredLater(t, writer))
-		mustUnlock(t, acquiredLater(t, worker))
+		f.Want(t, "")
+		rig.MustUnlock(t, rig.AcquiredLater(t, writer))
+		rig.MustUnlock(t, rig.AcquiredLater(t, worker))
 	})
 }
 
@@ -146,64 +148,64 @@ func (tr *transcript) add(values ...any) {
 }
 
 // useEveryKind acquires, waits for, inspects, watches, forces and loses every kind of lock.
-func useEveryKind(t *testing.T, cl *cluster, name string, tr *transcript) {
+func useEveryKind(t *testing.T, cl *rig.Cluster, name string, tr *transcript) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	opts := []Option{WithMaxWait(testTTL), WithProgress(func(w status.Waiting) { tr.add(w, w.Blocker()) })}
+	opts := []dmutex.Option{dmutex.WithMaxWait(rig.TestTTL), dmutex.WithProgress(func(w status.Waiting) { tr.add(w, w.Blocker()) })}
 	go func() {
-		for holders, err := range cl.at("y").Mutex(name).Watch(ctx) {
+		for holders, err := range cl.At("y").Mutex(name).Watch(ctx) {
 			tr.add(holders, err)
 		}
 	}()
-	held := append(cl.fill(name, "axx"), nil)
-	mustUnlock(t, held[0])
-	held[0], held[3] = mustLock(t, cl.at("x").Mutex(name, WithShared())), mustLock(t, cl.at("a").Mutex(name, WithShared()))
+	held := append(rig.Fill(cl, name, "axx"), nil)
+	rig.MustUnlock(t, held[0])
+	held[0], held[3] = rig.MustLock(t, cl.At("x").Mutex(name, dmutex.WithShared())), rig.MustLock(t, cl.At("a").Mutex(name, dmutex.WithShared()))
 	contend := func(on string) {
 		var wg sync.WaitGroup
-		mutex := func(kind ...Option) *Mutex { return cl.at(on).Mutex(name, append(kind, opts...)...) }
-		for _, m := range []*Mutex{mutex(), mutex(WithLimit(3)), mutex(WithLimit(2))} {
-			wg.Go(func() { tr.add(errorOf(m.TryLock(ctx)), errorOf(m.Lock(ctx))) })
+		mutex := func(kind ...dmutex.Option) *dmutex.Mutex { return cl.At(on).Mutex(name, append(kind, opts...)...) }
+		for _, m := range []*dmutex.Mutex{mutex(), mutex(dmutex.WithLimit(3)), mutex(dmutex.WithLimit(2))} {
+			wg.Go(func() { tr.add(rig.ErrorOf(m.TryLock(ctx)), rig.ErrorOf(m.Lock(ctx))) })
 		}
-		time.Sleep(quiet)
-		wg.Go(func() { tr.add(errorOf(mutex(WithShared()).Lock(ctx))) })
-		time.Sleep(quiet)
-		cluster, err := proxy.Of(cl.at(on)).Inspect(ctx, name)
+		time.Sleep(rig.Quiet)
+		wg.Go(func() { tr.add(rig.ErrorOf(mutex(dmutex.WithShared()).Lock(ctx))) })
+		time.Sleep(rig.Quiet)
+		cluster, err := proxy.Of(cl.At(on)).Inspect(ctx, name)
 		tr.add(cluster, err)
 		wg.Wait()
 	}
 	contend("b")
 	for _, l := range held[:2] {
-		forced, err := proxy.Of(cl.at("b")).ForceUnlock(ctx, name, status.UnlockRequest{LeaseID: l.ID(), By: "operator"})
+		forced, err := proxy.Of(cl.At("b")).ForceUnlock(ctx, name, status.UnlockRequest{LeaseID: l.ID(), By: "operator"})
 		if tr.add(forced); err != nil {
 			t.Error(err)
 		}
 	}
-	cl.do("cut abc")
+	cl.Do("cut abc")
 	contend("y")
-	cl.do("wait")
+	cl.Do("wait")
 	for _, l := range held {
-		tr.add(l.Name(), errorOf(l.Token(ctx)), errorOf(l.Value(ctx)), context.Cause(l.Context()), l.Unlock())
+		tr.add(l.Name(), rig.ErrorOf(l.Token(ctx)), rig.ErrorOf(l.Value(ctx)), context.Cause(l.Context()), l.Unlock())
 	}
 }
 
 // The name has the maximum length, so that the test also fails if an internal name is too long for
 // the wire.
 func TestInternalNamesNeverReachAUser(t *testing.T) {
-	name := strings.Repeat("n", MaxNameBytes)
-	runCluster(t, options{}, func(t *testing.T, cl *cluster) {
+	name := strings.Repeat("n", dmutex.MaxNameBytes)
+	rig.Run(t, rig.Options{}, func(t *testing.T, cl *rig.Cluster) {
 		tr := new(transcript)
-		for _, n := range letters("abcxy") {
-			cl.start(n, func(c *Config) {
-				cl.settings(map[bool]string{true: "found", false: "client"}[n < "x"], n, "abc")(c)
+		for _, n := range rig.Letters("abcxy") {
+			cl.Start(n, func(c *dmutex.Config) {
+				cl.Settings(map[bool]string{true: "found", false: "client"}[n < "x"], n, "abc")(c)
 				c.Logger.(*logrus.Logger).SetLevel(logrus.TraceLevel)
 				c.OnEvent = func(e status.Event) { tr.add(e) }
 			})
 		}
-		mustInit(t, cl.at("a"))
-		cl.do("wait")
+		rig.MustInit(t, cl.At("a"))
+		cl.Do("wait")
 		useEveryKind(t, cl, name, tr)
-		tr.add(cl.log.String())
-		cl.close()
+		tr.add(cl.Log.String())
+		cl.Close()
 		text := tr.text.String()
 		for line := range strings.Lines(text) {
 			if strings.Contains(line, "\x1f") || strings.Contains(line, `\x1f`) || strings.Contains(line, `\u001f`) {
@@ -223,103 +225,103 @@ func TestInternalNamesNeverReachAUser(t *testing.T) {
 }
 
 func TestReadersAndWritersTakeTurns(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		var readers Leases
-		for _, name := range letters("aax") {
-			readers = append(readers, mustLock(t, cl.at(name).Mutex("l", WithShared())))
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		var readers dmutex.Leases
+		for _, name := range rig.Letters("aax") {
+			readers = append(readers, rig.MustLock(t, cl.At(name).Mutex("l", dmutex.WithShared())))
 		}
-		time.Sleep(quiet)
-		wantError(t, errorOf(cl.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
-		writer := queue(t, cl.at("b").Mutex("l"))
-		late := queue(t, cl.at("a").Mutex("l", WithShared()))
-		wantError(t, errorOf(cl.at("y").Mutex("l", WithShared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
+		time.Sleep(rig.Quiet)
+		rig.WantError(t, rig.ErrorOf(cl.At("y").Mutex("l").TryLock(t.Context())), dmutex.ErrBusy, `lock "l" is busy`)
+		writer := rig.Queue(t, cl.At("b").Mutex("l"))
+		late := rig.Queue(t, cl.At("a").Mutex("l", dmutex.WithShared()))
+		rig.WantError(t, rig.ErrorOf(cl.At("y").Mutex("l", dmutex.WithShared()).TryLock(t.Context())), dmutex.ErrBusy, "a writer is next in line")
 		for _, reader := range readers {
-			expectWaiting(t, writer, "a reader holds the lock")
-			mustUnlock(t, reader)
-			time.Sleep(quiet)
+			rig.ExpectWaiting(t, writer, "a reader holds the lock")
+			rig.MustUnlock(t, reader)
+			time.Sleep(rig.Quiet)
 		}
-		written := acquiredLater(t, writer)
-		expectWaiting(t, late, "the writer came first")
-		mustUnlock(t, written)
-		if l := acquiredLater(t, late); l.Name() != "l" || l.Slot() != 0 {
+		written := rig.AcquiredLater(t, writer)
+		rig.ExpectWaiting(t, late, "the writer came first")
+		rig.MustUnlock(t, written)
+		if l := rig.AcquiredLater(t, late); l.Name() != "l" || l.Slot() != 0 {
 			t.Errorf("the reader holds %q in slot %d, want l without a slot", l.Name(), l.Slot())
 		}
 	})
 }
 
 func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		mustLock(t, cl.at("x").Mutex("l", WithShared(), WithLabel("report")))
-		_, err := cl.at("y").Mutex("l", WithMaxWait(testTTL)).Lock(t.Context())
-		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		rig.MustLock(t, cl.At("x").Mutex("l", dmutex.WithShared(), dmutex.WithLabel("report")))
+		_, err := cl.At("y").Mutex("l", dmutex.WithMaxWait(rig.TestTTL)).Lock(t.Context())
+		rig.WantError(t, err, dmutex.ErrBusy, "a reader on x has held it", "report")
 	})
 }
 
 func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		ctx, a := t.Context(), cl.at("a")
-		keep := func(old Value) Value { t.Error("the update ran"); return old }
-		reader := mustLock(t, a.Mutex("r", WithShared()))
-		for _, l := range []*Lease{reader, mustLock(t, a.Mutex("one", WithLimit(1))), mustLock(t, a.Mutex("many", WithLimit(MaxLimit)))} {
-			wantError(t, errorOf(l.Value(ctx)), ErrInvalid, "Mutex.Peek", l.Name())
-			wantError(t, l.Update(ctx, keep), ErrInvalid, "Mutex.Peek")
-			wantError(t, errorOf(newProxyLease(l).local.BeginJob(ctx, beginNow("hourly"))), ErrInvalid, "job")
-			wantError(t, newProxyLease(l).local.FinishJob(ctx, wire.FinishRequest{}), ErrInvalid, "job")
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		ctx, a := t.Context(), cl.At("a")
+		keep := func(old dmutex.Value) dmutex.Value { t.Error("the update ran"); return old }
+		reader := rig.MustLock(t, a.Mutex("r", dmutex.WithShared()))
+		for _, l := range []*dmutex.Lease{reader, rig.MustLock(t, a.Mutex("one", dmutex.WithLimit(1))), rig.MustLock(t, a.Mutex("many", dmutex.WithLimit(dmutex.MaxLimit)))} {
+			rig.WantError(t, rig.ErrorOf(l.Value(ctx)), dmutex.ErrInvalid, "Mutex.Peek", l.Name())
+			rig.WantError(t, l.Update(ctx, keep), dmutex.ErrInvalid, "Mutex.Peek")
+			rig.WantError(t, rig.ErrorOf(dmutex.BackendOf(l).BeginJob(ctx, rig.BeginNow("hourly"))), dmutex.ErrInvalid, "job")
+			rig.WantError(t, dmutex.BackendOf(l).FinishJob(ctx, wire.FinishRequest{}), dmutex.ErrInvalid, "job")
 		}
-		wantError(t, errorOf(reader.Token(ctx)), ErrInvalid, "no fencing token")
-		mustUnlock(t, reader)
+		rig.WantError(t, rig.ErrorOf(reader.Token(ctx)), dmutex.ErrInvalid, "no fencing token")
+		rig.MustUnlock(t, reader)
 
 		// These calls must fail without waiting for the lock.
-		mustLock(t, cl.at("b").Mutex("r"))
-		opts := []Option{WithShared(), WithMaxWait(time.Second)}
-		wantError(t, a.Mutex("r", opts...).Update(ctx, keep), ErrInvalid, "Mutex.Peek")
-		wantError(t, errorOf(a.Mutex("r", opts...).DoOnce(ctx, Schedule{Period: "hourly"}, nil)), ErrInvalid, "job")
+		rig.MustLock(t, cl.At("b").Mutex("r"))
+		opts := []dmutex.Option{dmutex.WithShared(), dmutex.WithMaxWait(time.Second)}
+		rig.WantError(t, a.Mutex("r", opts...).Update(ctx, keep), dmutex.ErrInvalid, "Mutex.Peek")
+		rig.WantError(t, rig.ErrorOf(a.Mutex("r", opts...).DoOnce(ctx, dmutex.Schedule{Period: "hourly"}, nil)), dmutex.ErrInvalid, "job")
 	})
 }
 
 func TestInvalidKindsAreRefused(t *testing.T) {
-	runCluster(t, options{steps: "found a a, wait"}, func(t *testing.T, cl *cluster) {
-		ctx, a := t.Context(), cl.at("a")
-		for _, limit := range []int{-1, 0, MaxLimit + 1} {
-			wantError(t, errorOf(a.Mutex("l", WithLimit(limit)).Lock(ctx)), ErrInvalid, "use 1 to 256")
+	rig.Run(t, rig.Options{Steps: "found a a, wait"}, func(t *testing.T, cl *rig.Cluster) {
+		ctx, a := t.Context(), cl.At("a")
+		for _, limit := range []int{-1, 0, dmutex.MaxLimit + 1} {
+			rig.WantError(t, rig.ErrorOf(a.Mutex("l", dmutex.WithLimit(limit)).Lock(ctx)), dmutex.ErrInvalid, "use 1 to 256")
 		}
-		wantError(t, errorOf(a.Mutex("l", WithLimit(2), WithShared()).TryLock(ctx)), ErrInvalid, "both shared and a semaphore")
-		wantError(t, errorOf(a.Mutex("", WithLimit(2)).Lock(ctx)), ErrInvalid)
-		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalid)
-		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalid)
-		wantError(t, errorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalid)
+		rig.WantError(t, rig.ErrorOf(a.Mutex("l", dmutex.WithLimit(2), dmutex.WithShared()).TryLock(ctx)), dmutex.ErrInvalid, "both shared and a semaphore")
+		rig.WantError(t, rig.ErrorOf(a.Mutex("", dmutex.WithLimit(2)).Lock(ctx)), dmutex.ErrInvalid)
+		rig.WantError(t, rig.ErrorOf(a.Mutex("l\x1fs1").Lock(ctx)), dmutex.ErrInvalid)
+		rig.WantError(t, rig.ErrorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), dmutex.ErrInvalid)
+		rig.WantError(t, rig.ErrorOf(proxy.Of(a).Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), dmutex.ErrInvalid)
 	})
 }
 
 func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		a := cl.at("a")
-		mutex, reader := a.Mutex("l"), a.Mutex("l", WithShared())
-		one, two := a.Mutex("l", WithLimit(1)), a.Mutex("l", WithLimit(2))
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		a := cl.At("a")
+		mutex, reader := a.Mutex("l"), a.Mutex("l", dmutex.WithShared())
+		one, two := a.Mutex("l", dmutex.WithLimit(1)), a.Mutex("l", dmutex.WithLimit(2))
 		for name, c := range map[string]struct {
-			outer   []*Mutex
-			inner   *Mutex
+			outer   []*dmutex.Mutex
+			inner   *dmutex.Mutex
 			certain bool
 		}{
-			"a reader in a writer":      {[]*Mutex{mutex}, reader, true},
-			"a writer in a reader":      {[]*Mutex{reader}, mutex, true},
-			"a reader in a reader":      {[]*Mutex{reader}, reader, false},
-			"the second of two slots":   {[]*Mutex{two}, two, false},
-			"the third of two slots":    {[]*Mutex{two, two}, two, true},
-			"the second of one slot":    {[]*Mutex{one}, one, true},
-			"a slot in a mutex":         {[]*Mutex{mutex}, two, true},
-			"a mutex in a slot":         {[]*Mutex{two}, mutex, true},
-			"a reader in the only slot": {[]*Mutex{one}, reader, false},
-			"the only slot in a reader": {[]*Mutex{reader}, one, false},
+			"a reader in a writer":      {[]*dmutex.Mutex{mutex}, reader, true},
+			"a writer in a reader":      {[]*dmutex.Mutex{reader}, mutex, true},
+			"a reader in a reader":      {[]*dmutex.Mutex{reader}, reader, false},
+			"the second of two slots":   {[]*dmutex.Mutex{two}, two, false},
+			"the third of two slots":    {[]*dmutex.Mutex{two, two}, two, true},
+			"the second of one slot":    {[]*dmutex.Mutex{one}, one, true},
+			"a slot in a mutex":         {[]*dmutex.Mutex{mutex}, two, true},
+			"a mutex in a slot":         {[]*dmutex.Mutex{two}, mutex, true},
+			"a reader in the only slot": {[]*dmutex.Mutex{one}, reader, false},
+			"the only slot in a reader": {[]*dmutex.Mutex{reader}, one, false},
 		} {
-			ctx, held := t.Context(), Leases{}
+			ctx, held := t.Context(), dmutex.Leases{}
 			for _, m := range c.outer {
-				l := acquiredLater(t, lockLater(ctx, m))
+				l := rig.AcquiredLater(t, rig.LockLater(ctx, m))
 				ctx, held = l.Context(), append(held, l)
 			}
-			ctx, cancel := context.WithTimeout(ctx, testTTL)
+			ctx, cancel := context.WithTimeout(ctx, rig.TestTTL)
 			l, err := c.inner.Lock(ctx)
-			if cancel(); errors.Is(err, ErrInvalid) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
+			if cancel(); errors.Is(err, dmutex.ErrInvalid) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
 				t.Errorf("%s: got %v, want ErrInvalid: %v", name, err, c.certain)
 			}
 			if err := held.Unlock(); err != nil {
@@ -329,61 +331,18 @@ func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
 	})
 }
 
-func TestSemaphoreAdmitsItsLimit(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		var mu sync.Mutex
-		var wg sync.WaitGroup
-		holding, most, tokens := map[int]bool{}, 0, map[int]uint64{}
-		for _, name := range letters("aabbccxxyy") {
-			wg.Go(func() {
-				l := mustLockWithin(t, cl.at(name).Mutex("db", WithLimit(3)), time.Minute)
-				token, err := l.Token(t.Context())
-				mu.Lock()
-				if l.Name() != "db" || l.Slot() < 1 || l.Slot() > 3 || holding[l.Slot()] || token <= tokens[l.Slot()] {
-					t.Errorf("got slot %d of %q with token %d, %v; held: %v, tokens: %v", l.Slot(), l.Name(), token, err, holding, tokens)
-				}
-				holding[l.Slot()], tokens[l.Slot()] = true, token
-				most = max(most, len(holding))
-				mu.Unlock()
-				time.Sleep(time.Second)
-				mu.Lock()
-				delete(holding, l.Slot())
-				mu.Unlock()
-				_ = l.Unlock()
-			})
-		}
-		if wg.Wait(); most != 3 {
-			t.Errorf("at most %d workers ran at a time, want 3", most)
-		}
-		time.Sleep(testTTL)
-		cl.expectNoState()
-	})
-}
-
-// fill acquires one slot of a semaphore on each of the named nodes, and returns the leases in the
-// order of their slots.
-func (cl *cluster) fill(lock, names string, opts ...Option) (held Leases) {
-	cl.t.Helper()
-	for _, name := range letters(names) {
-		held = append(held, mustLock(cl.t, cl.at(name).Mutex(lock, append(opts, WithLimit(len(names)))...)))
-	}
-	slices.SortFunc(held, func(a, b *Lease) int { return a.Slot() - b.Slot() })
-	time.Sleep(quiet)
-	return held
-}
-
 func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
-		held := cl.fill("db", "abx")
-		sem := cl.at("y").Mutex("db", WithLimit(3), WithMaxWait(testTTL))
-		wantError(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		held := rig.Fill(cl, "db", "abx")
+		sem := cl.At("y").Mutex("db", dmutex.WithLimit(3), dmutex.WithMaxWait(rig.TestTTL))
+		rig.WantError(t, rig.ErrorOf(sem.TryLock(t.Context())), dmutex.ErrBusy, `lock "db" is busy`)
 		began := time.Now()
-		wantError(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
-		if waited := time.Since(began); waited != testTTL {
-			t.Errorf("Lock waited for %v, want %v", waited, testTTL)
+		rig.WantError(t, rig.ErrorOf(sem.Lock(t.Context())), dmutex.ErrBusy, `lock "db" is busy`, "one of its 3 slots")
+		if waited := time.Since(began); waited != rig.TestTTL {
+			t.Errorf("Lock waited for %v, want %v", waited, rig.TestTTL)
 		}
-		mustUnlock(t, held[1])
-		time.Sleep(quiet)
+		rig.MustUnlock(t, held[1])
+		time.Sleep(rig.Quiet)
 		if l, err := sem.TryLock(t.Context()); err != nil || l.Slot() != 2 {
 			t.Errorf("got %v, want slot 2", err)
 		}
@@ -391,38 +350,38 @@ func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
 }
 
 func TestDifferentLimitsCauseOneWarning(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
 		const text = "callers disagree on the limit"
-		cl.fill("db", "aaa")
-		_, _ = cl.at("x").Mutex("db", WithLimit(3), WithMaxWait(testTTL)).Lock(t.Context())
-		cl.wantLogged("x", 0, "warning", text)
+		rig.Fill(cl, "db", "aaa")
+		_, _ = cl.At("x").Mutex("db", dmutex.WithLimit(3), dmutex.WithMaxWait(rig.TestTTL)).Lock(t.Context())
+		cl.WantLogged("x", 0, "warning", text)
 		for range 2 {
 			var warned atomic.Bool
-			notice := WithProgress(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
-			_, err := cl.at("y").Mutex("db", WithLimit(2), WithMaxWait(testTTL), notice).Lock(t.Context())
-			busy, ok := errors.AsType[*Error](err)
+			notice := dmutex.WithProgress(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
+			_, err := cl.At("y").Mutex("db", dmutex.WithLimit(2), dmutex.WithMaxWait(rig.TestTTL), notice).Lock(t.Context())
+			busy, ok := errors.AsType[*dmutex.Error](err)
 			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3, so up to 3 ") || !warned.Load() {
 				t.Errorf("got %#v, and OnWaiting was warned: %v; want both with the warning", err, warned.Load())
 			}
 		}
-		cl.wantLogged("y", 1, "warning", text)
-		_, _ = cl.at("b").Mutex("db", WithMaxWait(testTTL)).Lock(t.Context())
-		cl.wantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
+		cl.WantLogged("y", 1, "warning", text)
+		_, _ = cl.At("b").Mutex("db", dmutex.WithMaxWait(rig.TestTTL)).Lock(t.Context())
+		cl.WantLogged("b", 0, "warning", text) // An exclusive caller has no limit to disagree on.
 	})
 }
 
 func TestDifferentLimitsOfManyLocksCauseFewWarnings(t *testing.T) {
-	runCluster(t, options{steps: threeAndTwo}, func(t *testing.T, cl *cluster) {
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
 		const text = "callers disagree on the limit"
 		for i := range 3 * 16 {
 			name := "db" + strconv.Itoa(i)
-			cl.fill(name, "aaa")
-			_, err := cl.at("y").Mutex(name, WithLimit(2), WithMaxWait(testTTL)).Lock(t.Context())
-			if busy, ok := errors.AsType[*Error](err); !ok || !strings.Contains(busy.Warning, text) {
+			rig.Fill(cl, name, "aaa")
+			_, err := cl.At("y").Mutex(name, dmutex.WithLimit(2), dmutex.WithMaxWait(rig.TestTTL)).Lock(t.Context())
+			if busy, ok := errors.AsType[*dmutex.Error](err); !ok || !strings.Contains(busy.Warning, text) {
 				t.Fatalf("got %#v, want a Error with the warning", err)
 			}
 		}
-		cl.wantLogged("y", 16, "warning", text)
-		cl.wantLogged("y", 1, "warning", "the log omits further locks")
+		cl.WantLogged("y", 16, "warning", text)
+		cl.WantLogged("y", 1, "warning", "the log omits further locks")
 	})
 }

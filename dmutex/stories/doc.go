@@ -5,8 +5,8 @@
 // the callers see. Each file is named after its subject. The tests in suite_*_test.go run once
 // against a node, and once against an agent.
 //
-// Stories start their nodes with package lab or dmutextest. A test that needs a private name of
-// package dmutex, or that concerns one of its files, belongs beside that file and has its name.
+// Stories start their nodes with package lab or dmutextest. A test that concerns one file of
+// package dmutex or of package local belongs beside that file, has its name, and uses package rig.
 //
 // Some stories use dmutex/internal/hidden to set up their nodes, because the public Config cannot
 // replace a clock or turn on gossip.

@@ -99,6 +99,31 @@ func TestOtherPackagesAreShipped(t *testing.T) {
 	})
 }
 
+// ARCHITECTURE.md has the same table.
+func TestLibraryImportsPointDownward(t *testing.T) {
+	const face, behind = "dmutex", "dmutex/internal/"
+	importers := map[string][]string{
+		behind + "local":   {face},
+		behind + "remote":  {face},
+		behind + "config":  {face, behind + "local"},
+		behind + "backend": {face, behind + "local", behind + "remote", behind + "config"},
+	}
+	shuns := map[string][]string{face: {"transport"}, behind + "remote": {"node", "transport"}}
+	imports := regexp.MustCompile(`(?m)^(?:import |\t)"` + srcedit.Module + `/(.*)"$`)
+	eachFile(t, func(file, text string) {
+		dir := path.Dir(file)
+		if strings.HasSuffix(file, "_test.go") || equipment.MatchString(dir) {
+			return
+		}
+		for _, match := range imports.FindAllStringSubmatch(text, -1) {
+			allowed, isLimited := importers[match[1]]
+			if isLimited && !slices.Contains(allowed, dir) || slices.Contains(shuns[dir], match[1]) {
+				t.Errorf("%s must not import %s: see docs/internals/ARCHITECTURE.md", file, match[1])
+			}
+		}
+	})
+}
+
 // An edit that only a long check applies would stop matching without anybody noticing.
 func TestFastTestsSeeAllSourceEdits(t *testing.T) {
 	longTag := regexp.MustCompile(`(?m)^//go:build.*\b(slow|acceptance|kubernetes)\b`)

@@ -8,9 +8,7 @@
 //   - [Hosts] starts and kills nodes that exchange messages in memory. A [Machine] has sockets, and
 //     runs whole programs.
 //
-// Package lab is its front end. The tests inside package dmutex use testbed directly, because they
-// cannot import lab, which imports dmutex. For the same reason, testbed knows a node only through
-// the interface [Guest].
+// Packages lab and rig are its front ends. It knows a node only through the interface [Guest].
 //
 // This package is not covered by the compatibility promise.
 package testbed
