@@ -8,6 +8,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
@@ -68,7 +69,7 @@ func (s *Server) audit(r *http.Request, lock, success string, err error, fields 
 		outcome = ErrorOf(err).Message
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
-	return callerOf(r.Context()).addTo(s.cfg.Log).WithFields(fields).WithFields(logrus.Fields{
+	return auth.CallerOf(r.Context()).AddTo(s.cfg.Log).WithFields(fields).WithFields(logrus.Fields{
 		logging.AuditKey:   true,
 		logging.LockKey:    lock,
 		logging.OutcomeKey: outcome,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -39,7 +40,7 @@ type blocker interface {
 }
 
 // hasBacklog reports whether calls wait for admission.
-func (s *Server) hasBacklog() bool { return s.unadmitted.waiting.Load() > 0 }
+func (s *Server) hasBacklog() bool { return s.unadmitted.Waiting() > 0 }
 
 // isRepetition reports whether an acquire call belongs to an existing lease.
 func (s *Server) isRepetition(name string, request *wire.AcquireRequest) bool {
@@ -64,7 +65,7 @@ func (s *Server) requestPermit(call newCall, w blocker) (granted permit, await f
 	// The goroutines of admitted calls could overtake each other, so the calls for one lock are
 	// serial.
 	queued := &admission.Call{Lock: call.name, Serial: true, Timeout: call.patience, Admit: w.wake}
-	free, ok := s.unadmitted.take(call.prefix, queued)
+	free, ok := s.unadmitted.Take(call.prefix, queued)
 	if ok {
 		return permit{free: free}, nil
 	}
@@ -87,7 +88,7 @@ func (s *Server) requestPermit(call newCall, w blocker) (granted permit, await f
 // waits instead.
 func (s *Server) awaitPermit(call newCall, w blocker) (permit, error) {
 	switch {
-	case s.unadmitted.expectedWait(call.prefix) > call.patience:
+	case s.unadmitted.ExpectedWait(call.prefix) > call.patience:
 		return permit{}, s.refuse(call)
 	case call.polls:
 		return permit{}, nil
@@ -114,10 +115,10 @@ func (s *Server) awaitPermit(call newCall, w blocker) (permit, error) {
 func (s *Server) awaitAdmission(ctx context.Context, name string, request *wire.AcquireRequest) (permit, error) {
 	granted := takeScreenedPermit(ctx)
 	if granted.free == nil && !s.isRepetition(name, request) {
-		from := callerOf(ctx)
-		call := s.newCallOf(name, from.scope.Prefix, request, pollTime(ctx, request.PollMS))
+		from := auth.CallerOf(ctx)
+		call := s.newCallOf(name, from.Scope.Prefix, request, pollTime(ctx, request.PollMS))
 		var err error
-		if granted, err = s.awaitPermit(call, newHandlerBlocker(ctx.Done(), from.validity.revoked())); err != nil {
+		if granted, err = s.awaitPermit(call, newHandlerBlocker(ctx.Done(), from.Validity.Revoked())); err != nil {
 			return permit{}, err
 		}
 	}

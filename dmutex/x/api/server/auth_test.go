@@ -131,7 +131,7 @@ func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 		var out bytes.Buffer
 		log := logrus.New()
 		log.SetOutput(&out)
-		s.server.auth.log = log
+		s.server.cfg.Log = log
 		s.server.SetTokens(testToken)
 		for range 100 {
 			s.listener.raw(get("/v1/status", "Authorization: Bearer guess-number-one"))
@@ -172,7 +172,7 @@ func TestOnlyWrongTokensAndRefusedChangesAreLogged(t *testing.T) {
 			var out bytes.Buffer
 			log := logrus.New()
 			log.SetOutput(&out)
-			s.server.auth.log = log
+			s.server.cfg.Log = log
 			s.server.SetTokens(testToken, limited)
 			request := httptest.NewRequest(test.method, "http://127.0.0.1:7980"+test.path, nil)
 			if test.token != "" {

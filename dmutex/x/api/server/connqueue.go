@@ -53,7 +53,7 @@ func (c *conn) awaitConnQueue(first []byte) error {
 		timeout = idleTimeout // A refusal would need the handshake too.
 	}
 	in := newScreenedInput(c.socket, c.socket.Conn.Read, nil)
-	free, ok := l.queue.take(c.source, &admission.Call{Admit: in.wake})
+	free, ok := l.queue.Take(c.source, &admission.Call{Admit: in.wake})
 	if !ok {
 		resume := c.socket.suspendGrace()
 		ok = in.await(timeout)
@@ -68,7 +68,7 @@ func (c *conn) awaitConnQueue(first []byte) error {
 	case !ok:
 		free()
 		in.resetDeadline() // The turn may have come just after the timeout.
-	case l.api != nil && l.api.unadmitted.expectedWait("") > longBacklog:
+	case l.api != nil && l.api.unadmitted.ExpectedWait("") > longBacklog:
 		time.AfterFunc(connPause, free)
 	default:
 		c.socket.afterTurn.Store(&free)

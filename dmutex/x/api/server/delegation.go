@@ -121,7 +121,7 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 		return nil
 	}
 	select {
-	case l.gate <- struct{}{}:
+	case l.writes.gate <- struct{}{}:
 		return nil
 	default:
 	}
@@ -130,7 +130,7 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 	}
 	defer l.server.leases.freeSpareConn(l.prefix)
 	select {
-	case l.gate <- struct{}{}:
+	case l.writes.gate <- struct{}{}:
 		return nil
 	case <-time.After(l.server.storageTimeout() - l.server.pace()):
 		return status.CodeOverloaded.Errorf(
@@ -143,7 +143,7 @@ func (l *lease) acquireGate(ctx context.Context, sequence uint64) error {
 func (l *lease) claimReservation(sequence uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.reservation != nil && sequence == l.terms.Delegated.Latest && l.reservation.Stop()
+	return l.writes.reservation != nil && sequence == l.terms.Delegated.Latest && l.writes.reservation.Stop()
 }
 
 // releaseGate lets the next delegated call run. If a number has just been issued, the gate is first
@@ -151,10 +151,10 @@ func (l *lease) claimReservation(sequence uint64) bool {
 // again and again. Safety does not depend on the reservation.
 func (l *lease) releaseGate(issued bool) {
 	if !issued {
-		<-l.gate
+		<-l.writes.gate
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reservation = time.AfterFunc(l.server.pace()/4, func() { <-l.gate })
+	l.writes.reservation = time.AfterFunc(l.server.pace()/4, func() { <-l.writes.gate })
 }

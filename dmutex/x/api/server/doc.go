@@ -19,10 +19,10 @@
 // # Values and jobs
 //
 // GET and PUT /v1/locks/{name}/value read and write the value of a lock (value.go).
-// POST /v1/locks/{name}/begin, /finish and /forget, and GET /v1/jobs, serve "dmutex lock --once"
-// and "dmutex jobs" (job.go and
-// jobcall.go). Every write needs a lease, and storage.go keeps the calls of a lease
-// in the order in which their caller made them.
+// An acquire call that names a job begins its run (jobcall.go), and so does POST /v1/locks/{name}/begin under
+// a lease. /finish and /forget write its record (job.go), and GET /v1/jobs lists the records (joblist.go).
+// Every write needs a lease, and storage.go keeps the calls of a lease in the order in which their caller
+// made them.
 //
 // A holder can pass the value secret of its lease to other processes, such as the command of
 // "dmutex lock". That secret permits only the calls for the value, and delegation.go orders them.
@@ -48,17 +48,17 @@
 //
 // # Authentication
 //
-// route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
-// token of a request against that table, before the body is read. The response is 401 without a
-// valid token, and 403 if the token's role or prefix does not permit the call. A call with a
-// value secret needs no token. revocation.go ends the calls and the leases of a removed token.
+// route.go has the table of all routes, and of the role that each one needs. Package auth checks
+// the API token of a request against that table, before the body is read. The response is 401 without a
+// valid token, and 403 if the token's role or prefix does not permit the call (refusal.go). A call with a
+// value secret needs no token. revocation.go ends the leases of a removed token.
 //
 // mount.go serves requests that arrive on a program's own server. Those always need a token.
 //
 // # Limits
 //
-// listener.go and conn.go bound what a peer can use before it is authenticated. share.go divides
-// the agent's resources among the prefixes of the tokens.
+// listener.go and conn.go bound what a peer can use before it is authenticated. Package share divides
+// the agent's resources among the prefixes of the tokens, and pools.go lists most of them.
 //
 // A new acquire call passes these gates, in this order. Each of them protects against a flood.
 //
@@ -75,7 +75,7 @@
 //     is short of CPU time.
 //   - The screen (screen.go), which lets a call wait or fail before net/http sees it. Without it,
 //     refusals cost so much that the goodput halves at five times the capacity.
-//   - The pool of turns (share.go). Without it, the calls of one prefix end the leases of another
+//   - The pool of turns (pools.go). Without it, the calls of one prefix end the leases of another
 //     one, if the agent is short of CPU time.
 //   - The permits (admission.go). Without them, each waiting call has a lease and a place in the
 //     node, and the goodput collapses at five times the capacity.

@@ -72,7 +72,7 @@ func (s *Server) ServeAll(l *Listeners) error {
 	if l.Socket == nil {
 		return s.Serve(l.Port)
 	}
-	s.auth.hasSocket.Store(true)
+	s.tokens.HasSocket.Store(true)
 	returned := make(chan struct{})
 	defer close(returned)
 	results := make(chan error, 2)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/transport/x/async"
@@ -141,7 +142,7 @@ func (l *lease) commandProcess() (pid int, running bool) {
 
 // isAcquiring reports whether an acquire call is still blocked on this lease, which therefore must
 // not expire.
-func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.reported }
+func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.hold.reported }
 
 // scheduleCheck sets the timer that checks whether the lease has expired. It must be called at the
 // end of each call of the API. While a call is open, the caller is alive and its processes need no
@@ -162,21 +163,21 @@ func (l *lease) checkAfter(delay time.Duration, pid int) {
 	if l.ended != nil || l.isAcquiring() {
 		return
 	}
-	l.checkAt = l.server.cfg.Clock() + delay
-	if l.checkTimer == nil {
-		l.checkTimer = time.AfterFunc(delay, func() { l.check(0) })
+	l.expiry.checkAt = l.server.cfg.Clock() + delay
+	if l.expiry.timer == nil {
+		l.expiry.timer = time.AfterFunc(delay, func() { l.check(0) })
 	} else {
-		l.checkTimer.Reset(delay)
+		l.expiry.timer.Reset(delay)
 	}
 	if pid == 0 {
 		return
 	}
-	free, err := l.server.pools.exits.take(claim{l.prefix, l.ticket, 1})
+	free, err := l.server.pools.exits.Take(share.Claim{Prefix: l.prefix, Lock: l.ticket, Units: 1})
 	if err != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l.stopExitMonitor = func() {
+	l.expiry.stopExitMonitor = func() {
 		cancel()
 		free()
 	}
@@ -188,12 +189,12 @@ func (l *lease) checkAfter(delay time.Duration, pid int) {
 }
 
 func (l *lease) cancelCheck() {
-	if l.checkTimer != nil {
-		l.checkTimer.Stop()
+	if l.expiry.timer != nil {
+		l.expiry.timer.Stop()
 	}
-	if l.stopExitMonitor != nil {
-		l.stopExitMonitor()
-		l.stopExitMonitor = nil
+	if l.expiry.stopExitMonitor != nil {
+		l.expiry.stopExitMonitor()
+		l.expiry.stopExitMonitor = nil
 	}
 }
 
@@ -247,7 +248,7 @@ func (l *lease) expire() (reason status.Reason, keeper int) {
 		return "", 0
 	}
 	now := l.server.cfg.Clock()
-	if stall := now - l.checkAt; stall > l.pace()/8 {
+	if stall := now - l.expiry.checkAt; stall > l.pace()/8 {
 		// The agent was paused, so a renewal or a release may be waiting to be read.
 		l.extend(min(stall, l.ttl()))
 	}
@@ -261,7 +262,7 @@ func (l *lease) expire() (reason status.Reason, keeper int) {
 	default:
 		return "", l.terms.Caller.PID
 	}
-	outlivedToken := l.revoked && now >= l.terms.Expires
+	outlivedToken := l.token.isRevoked && now >= l.terms.Expires
 	if pid, running := l.commandProcess(); running && !outlivedToken {
 		return "", pid
 	}
@@ -279,7 +280,7 @@ func (l *lease) endingAtExpiry(reason status.Reason) proxy.Ending {
 		ending.Detail = "the caller stopped renewing the lease"
 		ending.GaveUp = l.supervisesCommand() // The guard process has killed the command.
 	}
-	if l.revoked { // The caller could neither renew nor release the lease.
+	if l.token.isRevoked { // The caller could neither renew nor release the lease.
 		ending.Detail = "the API token of the caller was revoked"
 	}
 	if l.held == nil || ending.GaveUp {

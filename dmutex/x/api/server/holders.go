@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -30,7 +32,7 @@ func indexOf(holders []status.Holder) string {
 
 // getHolders serves GET /v1/locks/{name}/holders.
 func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string) {
-	prefix := callerOf(r.Context()).scope.Prefix
+	prefix := auth.CallerOf(r.Context()).Scope.Prefix
 	index, waitMS, err := parseHoldersQuery(r)
 	if err == nil {
 		err = s.leases.takeSpareConn(prefix)
@@ -57,8 +59,8 @@ func (s *Server) awaitHolders(
 	name, index string,
 	wait time.Duration,
 ) (*wire.HoldersResponse, error) {
-	from := callerOf(ctx)
-	free, err := s.pools.watches.take(claim{from.scope.Prefix, name, 1})
+	from := auth.CallerOf(ctx)
+	free, err := s.pools.watches.Take(share.Claim{Prefix: from.Scope.Prefix, Lock: name, Units: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +71,8 @@ func (s *Server) awaitHolders(
 		select {
 		case <-s.closing:
 			cancel(errClosing())
-		case <-from.validity.revoked():
-			cancel(errUnauthorized())
+		case <-from.Validity.Revoked():
+			cancel(auth.UnauthorizedError())
 		case <-ctx.Done():
 		}
 	}()

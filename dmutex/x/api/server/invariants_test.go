@@ -38,7 +38,7 @@ func wantNothingLeft(t *testing.T, s *Server) {
 	t.Helper()
 	s.leases.mu.Lock()
 	defer s.leases.mu.Unlock()
-	if left := [4]int{len(s.leases.active), len(s.leases.exclusive), s.leases.conns.total + len(s.leases.leases.byPrefix) + s.leases.spareConns.total, int(s.exitMonitors.Load())}; left != [4]int{} {
+	if left := [4]int{len(s.leases.active), len(s.leases.exclusive), s.leases.conns.Total() + s.leases.leases.Total() + s.leases.spareConns.Total(), int(s.exitMonitors.Load())}; left != [4]int{} {
 		t.Errorf("these numbers of leases, exclusive leases, connections and exit monitors are left: %v", left)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/logging"
 )
@@ -54,7 +55,7 @@ func (s *Server) beginAndLog(
 	response, err := held.BeginJob(ctx, request)
 	if err == nil && !response.Run {
 		s.logJob(ctx, name, held).Info("the job was " + response.Reason())
-	} else if callerOf(ctx).scope.Role != access.RoleAdmin { // An attempt without a result also uses up the job.
+	} else if auth.CallerOf(ctx).Scope.Role != access.RoleAdmin { // An attempt without a result also uses up the job.
 		logWrite(s.logJob(ctx, name, held), "an attempt of the job has begun", err)
 	}
 	return response, err
@@ -80,7 +81,7 @@ func logWrite(log logrus.FieldLogger, change string, err error) {
 }
 
 func (s *Server) logJob(ctx context.Context, name string, held proxy.Lease) *logrus.Entry {
-	return callerOf(ctx).addTo(s.cfg.Log).WithFields(logrus.Fields{
+	return auth.CallerOf(ctx).AddTo(s.cfg.Log).WithFields(logrus.Fields{
 		logging.LockKey:    name,
 		logging.HostKey:    held.Host(),
 		logging.LeaseIDKey: held.ID(),
@@ -90,6 +91,6 @@ func (s *Server) logJob(ctx context.Context, name string, held proxy.Lease) *log
 // forget serves POST /v1/locks/{name}/forget.
 func (s *Server) forget(ctx context.Context, name string, held proxy.Lease, _ *struct{}) (any, error) {
 	err := held.ForgetJob(ctx)
-	logWrite(callerOf(ctx).addTo(s.cfg.Log), name+" is due again, because a caller deleted its record", err)
+	logWrite(auth.CallerOf(ctx).AddTo(s.cfg.Log), name+" is due again, because a caller deleted its record", err)
 	return struct{}{}, err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -16,7 +17,7 @@ import (
 // jobCaller is the state of such a request. The mutex of the lease guards it.
 type jobCaller struct {
 	latest   wire.AcquireRequest
-	from     caller
+	from     auth.Caller
 	arrived  time.Duration // When that call arrived, as a reading of Config.Clock.
 	returned chan struct{} // It receives a value when a call arrives while isAwaited is set.
 
@@ -27,21 +28,21 @@ type jobCaller struct {
 
 // newJob returns the node's form of the job, whose waits end with wait. The caller must hold l.mu.
 func (l *lease) newJob(wait context.Context, request wire.JobRequest) *proxy.Job {
-	l.job = &jobCaller{returned: make(chan struct{}, 1)}
+	l.wait.job = &jobCaller{returned: make(chan struct{}, 1)}
 	request.ID = cmp.Or(request.ID, l.ticket)
 	request.RetryDelayMS = cmp.Or(request.RetryDelayMS, new(wire.DefaultRetryDelay.Milliseconds()))
 	return &proxy.Job{Request: request, Wait: wait, Begin: l.beginJob, Read: l.readJob}
 }
 
 // noteCall records an acquire call. The caller must hold l.mu.
-func (l *lease) noteCall(from caller, request *wire.AcquireRequest) error {
+func (l *lease) noteCall(from auth.Caller, request *wire.AcquireRequest) error {
 	if l.ended == nil && l.terms.Job != (request.Job != nil) {
 		return badRequest("job must be in all calls with this secret, or in none: choose a new secret")
 	}
-	if j := l.job; j != nil && request.Job != nil {
+	if j := l.wait.job; j != nil && request.Job != nil {
 		j.latest, j.from, j.arrived = *request, from, l.server.cfg.Clock()
 		if j.isAwaited {
-			j.isAwaited, l.hasNews = false, false
+			j.isAwaited, l.wait.hasNews = false, false
 			async.Signal(j.returned)
 		}
 	}
@@ -49,36 +50,36 @@ func (l *lease) noteCall(from caller, request *wire.AcquireRequest) error {
 }
 
 // isBeginning reports whether the node is deciding on the job. The caller must hold l.mu.
-func (l *lease) isBeginning() bool { return l.job != nil && l.job.isBeginning }
+func (l *lease) isBeginning() bool { return l.wait.job != nil && l.wait.job.isBeginning }
 
 // beginJob implements [proxy.Job.Begin].
 func (l *lease) beginJob(ctx context.Context, held proxy.Lease, r wire.BeginRequest) (wire.BeginResponse, error) {
 	defer func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.job.isBeginning, l.job.isAwaited = false, false
+		l.wait.job.isBeginning, l.wait.job.isAwaited = false, false
 	}()
 	if err := l.awaitCaller(ctx, held); err != nil {
 		return wire.BeginResponse{}, err
 	}
 	ctx, cancel := withStorageTimeout(ctx, l.server.storageTimeout())
 	defer cancel()
-	var from caller
+	var from auth.Caller
 	readCall := func() error {
-		age := l.server.cfg.Clock() - l.job.arrived
-		r.Now = l.job.latest.Job.Now.Add(age) // O7
-		r.Patience = milliseconds(l.job.latest.WaitMS) - age
-		from = l.job.from
-		return from.validity.check()
+		age := l.server.cfg.Clock() - l.wait.job.arrived
+		r.Now = l.wait.job.latest.Job.Now.Add(age) // O7
+		r.Patience = milliseconds(l.wait.job.latest.WaitMS) - age
+		from = l.wait.job.from
+		return from.Validity.Check()
 	}
 	var response wire.BeginResponse
 	_, err := l.store(ctx, readCall, func(ctx context.Context, _ proxy.Lease) (_ any, err error) {
-		response, err = l.server.beginAndLog(context.WithValue(ctx, callerKey{}, from), l.name, held, r)
+		response, err = l.server.beginAndLog(from.Context(ctx), l.name, held, r)
 		return response, err
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.job.warning = response.Warning
+	l.wait.job.warning = response.Warning
 	return response, err
 }
 
@@ -86,19 +87,19 @@ func (l *lease) beginJob(ctx context.Context, held proxy.Lease, r wire.BeginRequ
 // is frozen. A caller that does not poll cannot be asked to call again, so its open call must suffice.
 func (l *lease) awaitCaller(ctx context.Context, held proxy.Lease) error {
 	l.mu.Lock()
-	j := l.job
+	j := l.wait.job
 	j.isBeginning = true
-	hasWaited := l.waiting.Holder != "" || l.server.cfg.Clock()-j.arrived > l.pace()/8
+	hasWaited := l.wait.status.Holder != "" || l.server.cfg.Clock()-j.arrived > l.pace()/8
 	isRecent := j.latest.PollMS == 0 || !hasWaited
 	if l.calls > 0 && isRecent {
 		l.mu.Unlock()
 		return nil
 	}
 	select {
-	case <-j.returned: // That call has answered an earlier wait.
+	case <-j.returned: // A signal from an earlier wait proves nothing about the caller now.
 	default:
 	}
-	j.isAwaited, l.hasNews = true, true
+	j.isAwaited, l.wait.hasNews = true, true
 	l.shorten(l.pace()) // No response has promised the lock.
 	l.scheduleCheck()
 	l.notify()
@@ -124,7 +125,7 @@ func (s *Server) discardLostAttempt(name, secret string) {
 func (l *lease) readJob(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := withStorageTimeout(ctx, inspectTimeout+scanTimeout)
 	defer cancel()
-	free, err := l.server.pools.inspections.await(ctx, l.prefix)
+	free, err := l.server.pools.inspections.Await(ctx, l.prefix)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
@@ -29,7 +30,8 @@ func (s *Server) listJobs(ctx context.Context, query url.Values) (wire.JobList, 
 	list.Jobs = slices.DeleteFunc(append([]status.Job{}, list.Jobs...), func(j status.Job) bool {
 		return !selects(ctx, url.Values{"prefix": query["prefix"]}, j.Name)
 	})
-	list.Attention = problem.OfJobs(list.Jobs) // Only a copy has jobs that the parameter match excludes.
+	// A cached list still has the jobs that the parameter match excludes, so they count here.
+	list.Attention = problem.OfJobs(list.Jobs)
 	list.Jobs = slices.DeleteFunc(list.Jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
 	if query.Has("cached") {
 		slices.SortStableFunc(list.Jobs, func(a, b status.Job) int { return cmp.Compare(urgency(&b), urgency(&a)) })
@@ -42,7 +44,7 @@ func (s *Server) listJobs(ctx context.Context, query url.Values) (wire.JobList, 
 	if len(list.Jobs) == limit && list.Omitted > 0 && !query.Has("cached") {
 		list.Next = list.Jobs[limit-1].Name
 	}
-	if callerOf(ctx).statusOnly {
+	if auth.CallerOf(ctx).IsStatusOnly {
 		removeDetails(list.Jobs)
 	}
 	return list, err
@@ -70,7 +72,7 @@ func removeDetails(jobs []status.Job) {
 // readJobs reads the jobs that the parameters select, and perhaps others. The caller must not modify them.
 func (s *Server) readJobs(ctx context.Context, query url.Values, limit int) (wire.JobList, error) {
 	// Omitting other names would not be enough, because Next could reveal one.
-	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).scope.Prefix)
+	prefix, overlaps := commonNames(query.Get("prefix"), auth.CallerOf(ctx).Scope.Prefix)
 	q := wire.JobQuery{Prefix: prefix, After: query.Get("after"), Match: query.Get("match"), Limit: limit}
 	switch {
 	case query.Has("name"):
@@ -78,7 +80,7 @@ func (s *Server) readJobs(ctx context.Context, query url.Values, limit int) (wir
 	case !overlaps:
 		return wire.JobList{}, nil
 	case query.Has("cached"):
-		return s.jobs.of(callerOf(ctx).scope.Prefix).read(ctx, s.cfg.Node)
+		return s.jobs.of(auth.CallerOf(ctx).Scope.Prefix).Read(ctx, s.cfg.Node.ListJobs)
 	case !query.Has("after"):
 		q.Survey = surveyTime
 	}
@@ -86,7 +88,7 @@ func (s *Server) readJobs(ctx context.Context, query url.Values, limit int) (wir
 }
 
 func (s *Server) readJob(ctx context.Context, name string) (wire.JobList, error) {
-	if err := callerOf(ctx).require(access.RoleRead, name); err != nil {
+	if err := auth.CallerOf(ctx).Require(access.RoleRead, name); err != nil {
 		return wire.JobList{}, err
 	}
 	job, err := s.cfg.Node.Job(ctx, name)

@@ -11,6 +11,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -19,51 +21,65 @@ import (
 // lock, holds it, and ends. It is independent of any connection, and needs no goroutine once it
 // holds the lock. expiry.go has the rule that decides how long it lasts.
 type lease struct {
-	server  *Server
-	name    string        // The name of the lock.
-	ticket  string        // The key in the lease table: a hash of the lock's name and the caller's secret.
-	prefix  string        // The prefix whose share the lease counts against.
-	storing chan struct{} // It holds an element while a storage call runs.
-	gate    chan struct{} // It holds an element while a delegated call runs, or the gate is reserved.
+	server *Server
+	name   string // The name of the lock.
+	ticket string // The key in the lease table: a hash of the lock's name and the caller's secret.
+	prefix string // The prefix whose share the lease counts against.
 
-	mu        async.Mutex // Its holder may wait for the node, which waits for the disk when it stops.
+	writes writeOrder
+
+	// The holder of mu, which guards the rest, may wait for the node. That waits for the disk when it stops.
+	mu        async.Mutex
 	terms     terms
 	changed   chan struct{} // Closed and replaced to wake the calls that wait for a change.
 	calls     int           // The number of calls that are waiting for a change.
 	ended     *status.Error // The response to all further calls, or nil.
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
 
-	token            caller      // The API token that has acquired or renewed the lease last.
-	revoked          bool        // The API token in token has been revoked.
-	stopTokenMonitor func() bool // It cancels the callback that sets revoked. It may be nil.
+	token  leaseToken
+	wait   leaseWait
+	held   proxy.Lease // The node's lease. It is nil until the lock is held.
+	hold   leaseHold
+	expiry leaseExpiry
+}
 
-	// These fields describe the wait for the lock.
-	waiting    status.Waiting
-	progress   bool         // The caller wants to learn of every change of the field waiting.
-	hasNews    bool         // The field waiting has changed in a way that must end the next poll at once.
-	waitingAt  time.Time    // When the node last updated the field waiting.
+// leaseWait is the state of the wait for the lock.
+type leaseWait struct {
+	status     status.Waiting
+	statusAt   time.Time    // When the node last updated the status.
+	progress   bool         // The caller wants to learn of every change of the status.
+	hasNews    bool         // The status has changed in a way that must end the next poll at once.
 	admittedAt atomic.Int64 // When the node admitted the request, as a reading of Config.Clock.
-	cancelWait context.CancelCauseFunc
-	waitTimer  *time.Timer // It ends the wait when wait_ms has passed. It is nil if wait_ms is 0.
+	cancel     context.CancelCauseFunc
+	timer      *time.Timer // It ends the wait when wait_ms has passed. It is nil if wait_ms is 0.
 	job        *jobCaller  // It is nil unless this agent has received the request, and it names a job.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
+}
 
-	// These fields are set once the lock is held.
-	held             proxy.Lease
-	adoptedAt        time.Duration // When held was set, as a reading of Config.Clock.
+// leaseHold is what the agent and the caller know once the lock is held.
+type leaseHold struct {
+	adoptedAt        time.Duration // When the lock was acquired, as a reading of Config.Clock.
 	stopNotify       func() bool   // It cancels the callback that runs when the node's lease ends.
 	reported         bool          // A response has told the caller that it holds the lock.
 	reportedStepDown wire.StepDown // The request to step down in the latest response.
 	follower         *follower     // The call for several leases that waits for this one, or nil.
 	extension        extension
-	fetchingToken    bool
+	fetchingToken    bool          // The node is asking the members for the fencing token.
 	tokenRefusal     *status.Error // The reason why the members issue no fencing token, or nil.
+}
 
-	reservation *time.Timer // It ends the reservation of the gate. It is nil before the first one.
-
-	checkTimer      *time.Timer        // It calls check.
-	checkAt         time.Duration      // The time at which checkTimer is due.
+// leaseExpiry has what ends a lease without a release. expiry.go has the rule.
+type leaseExpiry struct {
+	timer           *time.Timer        // It calls check.
+	checkAt         time.Duration      // The time at which the timer is due.
 	stopExitMonitor context.CancelFunc // It ends the wait for the exit of a process, or is nil.
+}
+
+// writeOrder makes the calls for the value and the job of a lease run one at a time (storage.go).
+type writeOrder struct {
+	storing     chan struct{} // It holds an element while a storage call runs.
+	gate        chan struct{} // It holds an element while a delegated call runs, or the gate is reserved.
+	reservation *time.Timer   // It ends the reservation of the gate. It is nil before the first one.
 }
 
 // terms is the part of a lease that is saved for the next agent process during a restart. That
@@ -86,7 +102,7 @@ type terms struct {
 	// Remote is true if the caller runs on another host.
 	Remote bool `json:"remote,omitempty"`
 	// APIToken describes the API token that the caller has used last.
-	APIToken usedToken `json:"api_token,omitzero"`
+	APIToken auth.UsedToken `json:"api_token,omitzero"`
 	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
 	Caller wire.Process `json:"caller,omitzero"`
 	// Command is the command that the caller has registered, or zero.
@@ -105,14 +121,14 @@ type terms struct {
 // The caller must hold l.mu.
 func (l *lease) startWaiting(request *wire.AcquireRequest, granted permit) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l.cancelWait = cancel
+	l.wait.cancel = cancel
 	wait, endWait := context.WithCancelCause(ctx)
-	l.progress = request.Progress && request.WaitMS > 0
+	l.wait.progress = request.Progress && request.WaitMS > 0
 	var awaitPermit func() error
 	if granted.free == nil {
 		call := l.server.newCallOf(l.name, l.prefix, request, 0)
 		granted, awaitPermit = l.server.requestPermit(call, newHandlerBlocker(wait.Done(), nil))
-		l.waiting.Overloaded = awaitPermit != nil
+		l.wait.status.Overloaded = awaitPermit != nil
 	}
 	opts := l.options(request, granted)
 	if request.Job != nil {
@@ -121,7 +137,7 @@ func (l *lease) startWaiting(request *wire.AcquireRequest, granted permit) {
 		ctx = wait
 	}
 	if !opts.Try {
-		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { endWait(context.DeadlineExceeded) })
+		l.wait.timer = time.AfterFunc(milliseconds(request.WaitMS), func() { endWait(context.DeadlineExceeded) })
 	}
 	go func() {
 		defer endWait(nil)
@@ -163,7 +179,7 @@ func (l *lease) options(request *wire.AcquireRequest, granted permit) proxy.Requ
 		Backlog:   request.Backlog,
 	}
 	opts.OnAdmitted = func() {
-		l.admittedAt.Store(int64(l.server.cfg.Clock()))
+		l.wait.admittedAt.Store(int64(l.server.cfg.Clock()))
 		granted.free()
 	}
 	opts.OnWaiting = func(w status.Waiting) {
@@ -184,7 +200,7 @@ func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, e
 	if opts.Try { // The node limits the rate at which tries request slots.
 		return l.server.cfg.Node.Lock(ctx, opts)
 	}
-	free, err := l.server.pools.slots.take(claim{l.prefix, l.name, opts.Limit})
+	free, err := l.server.pools.slots.Take(share.Claim{Prefix: l.prefix, Lock: l.name, Units: opts.Limit})
 	if err != nil {
 		return nil, err
 	}
@@ -195,12 +211,14 @@ func (l *lease) request(ctx context.Context, opts proxy.Request) (proxy.Lease, e
 func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// The wait may end before the poll would, and a promoted caller must not move to another agent.
-	urgent := l.progress || w.Warning != l.waiting.Warning || w.Promoted != l.waiting.Promoted || w.Deferred
-	queued := l.waiting.Holder == "" && w.Holder != ""
-	l.waiting = w
-	l.waitingAt = time.Now()
-	l.hasNews = l.hasNews || urgent
+	// The caller must learn of a warning or a deferral before its wait ends, which the poll may outlast. It
+	// must also learn of a promotion at once, because it would lose that by moving to another agent.
+	before := &l.wait.status
+	urgent := l.wait.progress || w.Warning != before.Warning || w.Promoted != before.Promoted || w.Deferred
+	queued := before.Holder == "" && w.Holder != ""
+	l.wait.status = w
+	l.wait.statusAt = time.Now()
+	l.wait.hasNews = l.wait.hasNews || urgent
 	if urgent || queued {
 		l.notify()
 	}
@@ -209,9 +227,9 @@ func (l *lease) onWaiting(w status.Waiting) {
 // stillWaiting returns the response to a poll that ends before the wait does. The caller must hold
 // l.mu.
 func (l *lease) stillWaiting() error {
-	l.hasNews = false
-	w := l.waiting
-	age := status.Duration(time.Since(l.waitingAt)) // The node does not report the passing of time.
+	l.wait.hasNews = false
+	w := l.wait.status
+	age := status.Duration(time.Since(l.wait.statusAt)) // The node does not report the passing of time.
 	w.StartupWait = max(0, w.StartupWait-age)
 	if w.Holder != "" {
 		w.Since += age
@@ -264,11 +282,11 @@ func (l *lease) onResult(held proxy.Lease, err error) {
 }
 
 func (l *lease) stopWaiting() {
-	if l.waitTimer != nil {
-		l.waitTimer.Stop()
+	if l.wait.timer != nil {
+		l.wait.timer.Stop()
 	}
-	if l.cancelWait != nil {
-		l.cancelWait(nil)
+	if l.wait.cancel != nil {
+		l.wait.cancel(nil)
 	}
 }
 
@@ -276,12 +294,12 @@ func (l *lease) stopWaiting() {
 // caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
-	l.adoptedAt = l.server.cfg.Clock()
+	l.hold.adoptedAt = l.server.cfg.Clock()
 	l.terms.TTL = cmp.Or(l.terms.TTL, held.TTL()) // A client may have learned the TTL only now.
 	if !l.terms.Shared && held.Slot() == 0 {
 		l.server.leases.setExclusive(l)
 	}
-	l.stopNotify = context.AfterFunc(held.Context(), func() {
+	l.hold.stopNotify = context.AfterFunc(held.Context(), func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.sync()
@@ -314,7 +332,7 @@ func (l *lease) sync() {
 		l.suspended = true
 		l.end(errClosing())
 	case cause != nil:
-		if !l.reported {
+		if !l.hold.reported {
 			_ = l.held.End(proxy.Ending{Unstarted: true}) // It fails, because the lease has ended.
 		}
 		l.end(lossOf(cause))
@@ -329,8 +347,8 @@ func (l *lease) unlock(reason status.Reason, ending proxy.Ending) bool {
 		return false
 	}
 	if l.held != nil {
-		l.stopNotify()
-		ending.Unstarted = ending.Unstarted || !l.reported
+		l.hold.stopNotify()
+		ending.Unstarted = ending.Unstarted || !l.hold.reported
 		failed := l.held.End(ending) != nil
 		if ending.GaveUp { // The caller knows that it has lost the lock.
 			failed = isSuspended(l.held)
@@ -369,14 +387,14 @@ func (l *lease) end(response *status.Error) {
 	// A released request is remembered, so that a delayed duplicate does not acquire the lock
 	// again. A wait that fails between two polls is remembered for the next poll.
 	betweenPolls := l.terms.Polls && l.calls == 0 && isWaitFailure(response)
-	l.server.leases.retire(l, l.reported || response.Reason == status.ReasonReleased || betweenPolls)
+	l.server.leases.retire(l, l.hold.reported || response.Reason == status.ReasonReleased || betweenPolls)
 	l.notify()
 }
 
 // summary returns what the table remembers of a lease that has ended. The caller must hold l.mu.
 func (l *lease) summary() *endedLease {
 	ended := &endedLease{response: l.ended}
-	if l.terms.Job && l.reported && !l.suspended && l.ended.Reason != status.ReasonReleased {
+	if l.terms.Job && l.hold.reported && !l.suspended && l.ended.Reason != status.ReasonReleased {
 		ended.job, ended.suffix = l.held, l.secretSuffix()
 	}
 	return ended
@@ -417,7 +435,7 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 			waiting = false
 		case <-ctx.Done():
 			waiting = false
-		case <-callerOf(ctx).validity.revoked():
+		case <-auth.CallerOf(ctx).Validity.Revoked():
 			waiting = false
 		}
 		l.mu.Lock()
@@ -431,10 +449,10 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 
 // fetchToken starts to obtain the fencing token in the background. The caller must hold l.mu.
 func (l *lease) fetchToken() {
-	if l.fetchingToken {
+	if l.hold.fetchingToken {
 		return
 	}
-	l.fetchingToken = true
+	l.hold.fetchingToken = true
 	go func(held proxy.Lease) {
 		token, err := held.Token(held.Context())
 		l.mu.Lock()
@@ -443,7 +461,7 @@ func (l *lease) fetchToken() {
 		case err == nil:
 			l.terms.Token = token
 		case errors.Is(err, status.CodeNoStorage):
-			l.tokenRefusal = ErrorOf(err)
+			l.hold.tokenRefusal = ErrorOf(err)
 		default: // The lease has ended.
 			return
 		}
@@ -454,14 +472,14 @@ func (l *lease) fetchToken() {
 func (l *lease) hasToken() bool { return l.terms.Token != 0 }
 
 // tokenDecided reports whether the fencing token has arrived or was refused.
-func (l *lease) tokenDecided() bool { return l.hasToken() || l.tokenRefusal != nil }
+func (l *lease) tokenDecided() bool { return l.hasToken() || l.hold.tokenRefusal != nil }
 
 // isValid reports whether the caller holds the lock now, and has been notified of its lease.
 func (l *lease) isValid() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sync()
-	return l.ended == nil && l.reported && l.held.Remaining() > 0
+	return l.ended == nil && l.hold.reported && l.held.Remaining() > 0
 }
 
 func isSuspended(held proxy.Lease) bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -74,23 +75,23 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 		return nil, err
 	}
 	secret := cmp.Or(request.Secret, rand.Text())
-	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request, granted)
+	l, err := s.openAndLockLease(auth.CallerOf(ctx), name, secret, request, granted)
 	if err != nil {
 		return nil, err
 	}
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
-	if err := l.noteCall(callerOf(ctx), request); err != nil {
+	if err := l.noteCall(auth.CallerOf(ctx), request); err != nil {
 		return nil, err
 	}
 	l.terms.Remote = remote
-	if err := l.useToken(callerOf(ctx)); err != nil {
+	if err := l.useToken(auth.CallerOf(ctx)); err != nil {
 		l.abandon()
 		return nil, err
 	}
 	err = l.await(ctx, cmp.Or(pollTime(ctx, request.PollMS), untilWaitEnds), func() bool {
-		queued := request.UntilQueued && request.WaitMS > 0 && l.waiting.Holder != "" && !l.isBeginning()
-		news := l.hasNews || queued
+		queued := request.UntilQueued && request.WaitMS > 0 && l.wait.status.Holder != "" && !l.isBeginning()
+		news := l.wait.hasNews || queued
 		endsPoll := request.PollMS > 0 && news
 		return l.held != nil || endsPoll
 	})
@@ -101,25 +102,25 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 	if l.ended != nil {
 		return nil, l.ended
 	}
-	if err = cmp.Or(err, ctx.Err(), callerOf(ctx).validity.check()); err != nil {
+	if err = cmp.Or(err, ctx.Err(), auth.CallerOf(ctx).Validity.Check()); err != nil {
 		l.abandon()
 		return nil, err
 	}
 	if l.held == nil {
 		l.extend(s.ttl())
-		if l.job != nil && l.job.isAwaited { // The request blocks the lock, and no response has promised it.
+		if l.wait.job != nil && l.wait.job.isAwaited { // The request blocks the lock, and no response has promised it.
 			l.shorten(l.pace())
 		}
 		return nil, l.stillWaiting()
 	}
 	// An HTTP proxy may accept this response although the caller has disconnected. A long ttl_ms
 	// would then block the lock for nothing, so it takes effect only with the first renewal.
-	if !l.reported {
+	if !l.hold.reported {
 		l.terms.Expires = 0
 	}
 	// A caller that keeps repeating the call does not receive the responses in time. It cannot use
 	// the lock, so it must not keep it.
-	if !l.reported || s.cfg.Clock() < l.adoptedAt+l.ttl() {
+	if !l.hold.reported || s.cfg.Clock() < l.hold.adoptedAt+l.ttl() {
 		l.extend(l.ttl())
 	}
 	return l.grant(secret, request), nil
@@ -129,10 +130,10 @@ func (s *Server) acquire(ctx context.Context, name string, request *wire.Acquire
 func (l *lease) grant(secret string, request *wire.AcquireRequest) *wire.LeaseResponse {
 	s, name := l.server, l.name
 	response := l.report(s.cfg.Clock())
-	if l.job != nil {
-		response.Warning = l.job.warning
+	if l.wait.job != nil {
+		response.Warning = l.wait.job.warning
 	}
-	if admitted := time.Duration(l.admittedAt.Load()); request.UntilQueued && admitted != 0 {
+	if admitted := time.Duration(l.wait.admittedAt.Load()); request.UntilQueued && admitted != 0 {
 		response.ServiceMS = (s.cfg.Clock() - admitted).Milliseconds()
 	}
 	response.Lock = name
@@ -144,7 +145,7 @@ func (l *lease) grant(secret string, request *wire.AcquireRequest) *wire.LeaseRe
 // openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease
 // unless the call repeats an earlier one. It frees the permit, or passes it to the new lease.
 func (s *Server) openAndLockLease(
-	from caller,
+	from auth.Caller,
 	name, secret string,
 	request *wire.AcquireRequest,
 	granted permit,
@@ -156,8 +157,8 @@ func (s *Server) openAndLockLease(
 		Job:       request.Job != nil,
 		SameClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
-	created.prefix = from.scope.Prefix
-	created.retriable = request.Secret != ""
+	created.prefix = from.Scope.Prefix
+	created.wait.retriable = request.Secret != ""
 	if created.terms.SameClock && s.canSee(request.Process) {
 		created.terms.Caller = request.Process
 	}
@@ -176,8 +177,8 @@ func (s *Server) openAndLockLease(
 		return nil, err
 	}
 	l.mu.Lock()
-	if l.ended == nil && l.held == nil && l.waitTimer != nil {
-		l.waitTimer.Reset(milliseconds(request.WaitMS))
+	if l.ended == nil && l.held == nil && l.wait.timer != nil {
+		l.wait.timer.Reset(milliseconds(request.WaitMS))
 	}
 	return l, nil
 }
@@ -189,8 +190,7 @@ func (s *Server) newLease(name, ticket string, t terms) *lease {
 		ticket:  ticket,
 		terms:   t,
 		mu:      async.NewMutex(),
-		storing: make(chan struct{}, 1),
-		gate:    make(chan struct{}, 1),
+		writes:  writeOrder{storing: make(chan struct{}, 1), gate: make(chan struct{}, 1)},
 		changed: make(chan struct{}),
 	}
 }
@@ -209,13 +209,13 @@ func (l *lease) awaitToken(ctx context.Context, request *wire.AcquireRequest) er
 	if err := l.await(ctx, timeout, l.tokenDecided); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
 		return err
 	}
-	if err := callerOf(ctx).validity.check(); err != nil {
+	if err := auth.CallerOf(ctx).Validity.Check(); err != nil {
 		return err
 	}
 	noQuorum := status.CodeNoQuorum.Errorf(
 		`too few members responded to issue a fencing token; try again, and check "dmutex members"`)
-	failure := cmp.Or(l.tokenRefusal, l.server.explainNoQuorum(noQuorum))
-	if l.reported { // The caller may already be working under the lease.
+	failure := cmp.Or(l.hold.tokenRefusal, l.server.explainNoQuorum(noQuorum))
+	if l.hold.reported { // The caller may already be working under the lease.
 		return failure
 	}
 	l.refuse(failure)
@@ -235,8 +235,8 @@ func (l *lease) refuse(response *status.Error) {
 // caller has disconnected. The caller must hold l.mu.
 func (l *lease) abandon() {
 	switch {
-	case l.reported || l.calls > 0: // Another call has received the lease, or is waiting for it.
-	case l.retriable:
+	case l.hold.reported || l.calls > 0: // Another call has received the lease, or is waiting for it.
+	case l.wait.retriable:
 		l.terms.Expires = l.server.cfg.Clock() + min(l.server.pace()/4, l.ttl())
 	default:
 		l.unlock(status.ReasonReleased, proxy.Ending{})
@@ -259,7 +259,7 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
-	if err := l.renew(callerOf(ctx), request.Secret); err != nil {
+	if err := l.renew(auth.CallerOf(ctx), request.Secret); err != nil {
 		return nil, err
 	}
 	if request.Token && l.terms.Shared {
@@ -273,7 +273,7 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	if request.Token {
 		l.fetchToken()
 	}
-	known := l.reportedStepDown
+	known := l.hold.reportedStepDown
 	changed := func() bool {
 		tokenDecided := request.Token && l.tokenDecided()
 		return tokenDecided || l.stepDown() != known
@@ -281,11 +281,11 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	// The error means that too many calls are blocking already. This call then responds at once,
 	// like a plain renewal.
 	_ = l.await(ctx, pollTime(ctx, request.WaitMS), changed)
-	if err := cmp.Or(l.endOfWatch(), callerOf(ctx).validity.check()); err != nil {
+	if err := cmp.Or(l.endOfWatch(), auth.CallerOf(ctx).Validity.Check()); err != nil {
 		return nil, err
 	}
-	if request.Token && l.tokenRefusal != nil {
-		return nil, l.tokenRefusal
+	if request.Token && l.hold.tokenRefusal != nil {
+		return nil, l.hold.tokenRefusal
 	}
 	return l.report(arrived), nil
 }
@@ -301,7 +301,7 @@ func (l *lease) endOfWatch() error {
 }
 
 // renew restarts the TTL of the lease for a caller that has its secret. The caller must hold l.mu.
-func (l *lease) renew(from caller, secret string) error {
+func (l *lease) renew(from auth.Caller, secret string) error {
 	if err := l.checkSecret(secret); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 )
 
 // The monitoring listener serves four routes of the API to anyone who can reach it. It has its own
@@ -70,7 +71,7 @@ func (m *monitoring) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.serveMetrics(w, r)
 	default:
 		// The role reveals the reason of /readyz. The metrics name the members anyway.
-		to.serve(w, caller{scope: access.Scope{Role: access.RoleRead}}.attach(r), "")
+		to.serve(w, auth.Caller{Scope: access.Scope{Role: access.RoleRead}}.Attach(r), "")
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -53,7 +54,7 @@ func TestMountedServerAlwaysNeedsAToken(t *testing.T) {
 					for _, method := range methods {
 						for _, header := range anonymousHeaders {
 							code, path := try(method, target, header)
-							badSecret := to.reach == oneValue && header[wire.ValueSecretHeader] != nil && code >= 400
+							badSecret := to.reach == auth.OneValue && header[wire.ValueSecretHeader] != nil && code >= 400
 							if code != http.StatusUnauthorized && !badSecret && !slices.Contains(public, path) {
 								t.Fatalf("%d tokens: %s %s with %v: status %d, want 401", len(tokens), method, target, header, code)
 							}

@@ -16,7 +16,7 @@ func TestChecksCatchMutants(t *testing.T) {
 	for _, m := range []struct{ name, file, right, wrong, test, finding string }{
 		{
 			"a lease is shortened after its promise", server + "leasecalls.go",
-			"response.Warning = l.job.warning", "l.shorten(l.pace() / 8)",
+			"response.Warning = l.wait.job.warning", "l.shorten(l.pace() / 8)",
 			"TestJobKeepsThePromiseOfItsGrant", "before the deadline",
 		},
 		{

@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
@@ -21,17 +20,12 @@ func (namedLease) ID() string { return "n1.1.2.3.4" }
 
 // Callers and checkpoints keep these hashes while their agent is upgraded.
 func TestFormatsArePinned(t *testing.T) {
-	const token = "0123456789abcdef"
-	auth := &authenticator{clock: func() time.Duration { return 0 }}
-	auth.setTokens([]string{token})
-	hash := hashOf(&http.Request{Header: http.Header{"Authorization": {"Bearer " + token}}})
 	caller := status.Caller{Host: "h", Node: "n", RequestID: "r", Label: "l", PID: 1, Slot: 2, Shared: true}
 	pins.Check(t, pins.Set{
 		"ticket":             ticketOf("lock", "secret~suffix"),
 		"value secret":       derive("lock", "secret"),
 		"suffix of a secret": (&lease{name: "lock", ticket: "ticket", held: namedLease{}}).secretSuffix(),
 		"index of holders":   indexOf([]status.Holder{{Caller: caller}}),
-		"saved API token":    fmt.Sprintf("%x", auth.save(auth.callers[hash]).Hash),
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
@@ -21,8 +22,8 @@ const (
 	maxRenewAllBytes = 1 << 20
 	// maxRenewAllReads limits the calls with a prefix whose bodies are in memory.
 	maxRenewAllReads = 32
-	// keptConns is how many leases of one call keep their reserved connections. One would do, but its lease
-	// may be released while a flood takes all free connections.
+	// keptConns is how many leases of one call keep their reserved connections. The call needs only one.
+	// With a single reservation, however, the release of that lease would let a flood take the call's connection.
 	keptConns = 4
 )
 
@@ -62,7 +63,7 @@ func (s *Server) serveRenewAll(w http.ResponseWriter, r *http.Request, _ string)
 	for i, renewed := range renewals {
 		response.Leases[i] = renewed.conclude(f, arrived)
 	}
-	if err := callerOf(r.Context()).validity.check(); err != nil {
+	if err := auth.CallerOf(r.Context()).Validity.Check(); err != nil {
 		writeError(w, err)
 		return
 	}
@@ -70,13 +71,13 @@ func (s *Server) serveRenewAll(w http.ResponseWriter, r *http.Request, _ string)
 	writeJSON(w, http.StatusOK, response)
 }
 
-// renewAll reads the request, renews its leases, and returns how long the call may wait. The body is
-// garbage afterwards.
+// renewAll reads the request, renews its leases, and returns how long the call may wait. The call keeps
+// no reference to its body while it waits.
 func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) ([]renewal, time.Duration, error) {
-	from := callerOf(r.Context())
+	from := auth.CallerOf(r.Context())
 	ctx, cancel := context.WithTimeout(r.Context(), bodyTimeout)
 	defer cancel()
-	free, err := s.pools.renewals.await(ctx, from.share())
+	free, err := s.pools.renewals.Await(ctx, from.Share())
 	if err != nil {
 		return nil, 0, err
 	}
@@ -85,10 +86,10 @@ func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) (
 	if err := readBody(w, r, maxRenewAllBytes, &request, validateRenewAll); err != nil {
 		return nil, 0, err
 	}
-	// If the token permits none of the leases, the caller may still have a previous one that does.
-	isPermitted := func(key wire.LeaseKey) bool { return from.require(access.RoleLock, key.Lock) == nil }
+	// If the token permits none of the leases, the whole call fails, so that the caller tries its previous token.
+	isPermitted := func(key wire.LeaseKey) bool { return from.Require(access.RoleLock, key.Lock) == nil }
 	if !slices.ContainsFunc(request.Leases, isPermitted) {
-		return nil, 0, from.require(access.RoleLock, request.Leases[0].Lock)
+		return nil, 0, from.Require(access.RoleLock, request.Leases[0].Lock)
 	}
 	renewals := make([]renewal, len(request.Leases))
 	f.held.Store(int64(len(renewals)))
@@ -102,8 +103,8 @@ func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) (
 }
 
 // renewFor renews a lease, and makes f its follower.
-func (s *Server) renewFor(f *follower, from caller, key wire.LeaseKey) renewal {
-	if err := from.require(access.RoleLock, key.Lock); err != nil {
+func (s *Server) renewFor(f *follower, from auth.Caller, key wire.LeaseKey) renewal {
+	if err := from.Require(access.RoleLock, key.Lock); err != nil {
 		return renewal{err: err}
 	}
 	l, err := s.leases.find(ticketOf(key.Lock, key.Secret))
@@ -116,10 +117,10 @@ func (s *Server) renewFor(f *follower, from caller, key wire.LeaseKey) renewal {
 	if err := l.renew(from, key.Secret); err != nil {
 		return renewal{err: err}
 	}
-	if l.follower != nil {
-		async.Signal(l.follower.news)
+	if l.hold.follower != nil {
+		async.Signal(l.hold.follower.news)
 	}
-	l.follower = f
+	l.hold.follower = f
 	f.shareConn(l)
 	l.tellFollower()
 	return renewal{lease: l}
@@ -137,39 +138,39 @@ func (f *follower) shareConn(l *lease) {
 	}
 }
 
-// tellFollower ends the wait of the lease's follower if there is news. The caller's own release is
-// none, unless it was the last. The caller must hold l.mu.
+// tellFollower ends the wait of the lease's follower if there is news. The caller knows of its own
+// release, so that counts only if no lease is left. The caller must hold l.mu.
 func (l *lease) tellFollower() {
-	f := l.follower
+	f := l.hold.follower
 	switch {
 	case f == nil:
 	case l.ended != nil:
-		l.follower = nil
+		l.hold.follower = nil
 		if l.ended.Reason != status.ReasonReleased || f.held.Add(-1) == 0 {
 			async.Signal(f.news)
 		}
-	case l.stepDown() != l.reportedStepDown:
+	case l.stepDown() != l.hold.reportedStepDown:
 		async.Signal(f.news)
 	}
 }
 
 // awaitNews blocks like [lease.await]. If too many calls are blocking already, it returns at once.
 func (s *Server) awaitNews(ctx context.Context, f *follower, wait time.Duration) {
-	from := callerOf(ctx)
+	from := auth.CallerOf(ctx)
 	if wait == 0 {
 		return
 	}
 	if f.conns == 0 {
-		if s.leases.takeConn(from.scope.Prefix) != nil {
+		if s.leases.takeConn(from.Scope.Prefix) != nil {
 			return
 		}
-		defer s.leases.freeConn(from.scope.Prefix)
+		defer s.leases.freeConn(from.Scope.Prefix)
 	}
 	select {
 	case <-f.news:
 	case <-time.After(wait):
 	case <-ctx.Done():
-	case <-from.validity.revoked():
+	case <-from.Validity.Revoked():
 	}
 }
 
@@ -181,8 +182,8 @@ func (r renewal) conclude(f *follower, arrived time.Duration) wire.Renewal {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.follower == f {
-		l.follower = nil
+	if l.hold.follower == f {
+		l.hold.follower = nil
 	}
 	if err := l.endOfWatch(); err != nil {
 		return wire.Renewal{Error: bodyOf(err)}

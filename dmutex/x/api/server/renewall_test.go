@@ -137,7 +137,7 @@ func TestManyLeasesSurviveARestartOnFewConnections(t *testing.T) {
 		for _, lease := range leases {
 			l := c.server.leases.exclusive[lease.Name()]
 			l.mu.Lock()
-			polls[l.follower] = true
+			polls[l.hold.follower] = true
 			l.mu.Unlock()
 		}
 		if len(polls) != 2 || polls[nil] {

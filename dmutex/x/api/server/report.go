@@ -19,8 +19,8 @@ type extension struct {
 // a reading of Config.Clock. The caller must hold l.mu.
 func (l *lease) report(arrived time.Duration) *wire.LeaseResponse {
 	cfg := &l.server.cfg
-	l.reported = true
-	l.reportedStepDown = l.stepDown()
+	l.hold.reported = true
+	l.hold.reportedStepDown = l.stepDown()
 	granted := l.held.Deadline()
 	if l.supervisesCommand() {
 		// The promise must hold even if the command exits and its caller never renews again.
@@ -37,7 +37,7 @@ func (l *lease) report(arrived time.Duration) *wire.LeaseResponse {
 		ExtensionMS: (now - arrived + l.untilExtension(granted, now)).Milliseconds(),
 		Observed:    l.seesCaller(),
 		Resumable:   cfg.Node.Suspends(),
-		StepDown:    l.reportedStepDown,
+		StepDown:    l.hold.reportedStepDown,
 		Restarting:  l.suspended,
 	}
 	if l.terms.SameClock {
@@ -61,12 +61,13 @@ func (l *lease) validity(left, waited time.Duration) time.Duration {
 }
 
 // untilExtension estimates when the members will next extend a deadline. The replies to a KeepAlive take
-// an unknown time, so each poll ends a little sooner after its KeepAlive, until one ends too soon.
+// an unknown time. Each estimate is therefore a little earlier than the previous one, until a poll returns
+// before the extension, which makes the next estimate later again.
 func (l *lease) untilExtension(deadline, now time.Duration) time.Duration {
 	ttl, pace := l.ttl(), l.pace()
 	age := max(0, time.Duration(float64(ttl)*(1-l.server.cfg.Drift))-(deadline-now))
-	if deadline != l.extension.deadline {
-		l.extension = extension{deadline: deadline, age: min(age, pace/8)}
+	if deadline != l.hold.extension.deadline {
+		l.hold.extension = extension{deadline: deadline, age: min(age, pace/8)}
 	}
-	return max(0, ttl/16-age+max(l.extension.age-pace/256, pace/128))
+	return max(0, ttl/16-age+max(l.hold.extension.age-pace/256, pace/128))
 }

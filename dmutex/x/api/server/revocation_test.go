@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
 )
@@ -42,13 +43,13 @@ func TestLeaseOfARemovedTokenEnds(t *testing.T) {
 		"revoked after overlap": {func(c *cluster) { c.setTokens(old, next); c.setTokens(next) }, 0},
 		"revoked, then restart": {func(c *cluster) { c.setTokens(old, next); c.setTokens(next); c.restart() }, 0},
 		"revoked by a restart":  {func(c *cluster) { c.tokens = []string{testToken}; c.restart() }, 0},
-		"replaced":              {func(c *cluster) { c.setTokens(next) }, retirementTime},
-		"replaced by a restart": {func(c *cluster) { c.tokens = []string{next}; c.restart() }, retirementTime},
+		"replaced":              {func(c *cluster) { c.setTokens(next) }, auth.RetirementTime},
+		"replaced by a restart": {func(c *cluster) { c.tokens = []string{next}; c.restart() }, auth.RetirementTime},
 		"replaced, then restart": {func(c *cluster) {
 			c.setTokens(next)
 			synctest.Sleep(time.Minute)
 			c.restart()
-		}, retirementTime - time.Minute},
+		}, auth.RetirementTime - time.Minute},
 	}
 	for holder, hold := range holders {
 		for name, removal := range removals {
@@ -107,7 +108,7 @@ func TestTokenThatIsListedAgainStaysValid(t *testing.T) {
 		c.callWith(testToken, "renew", lease.body())
 		c.setTokens(nextToken)
 		c.setTokens(testToken)
-		synctest.Sleep(retirementTime + time.Minute)
+		synctest.Sleep(auth.RetirementTime + time.Minute)
 		if code, _ := c.callWith(testToken, "release", lease.body()); code != 200 {
 			t.Errorf("the release: got status %d", code)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/ui"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
@@ -27,91 +28,90 @@ const (
 type route struct {
 	method, path string
 	role         access.Role
-	reach        reach
+	reach        auth.Reach
 	serve        handler
 }
 
-// isOfLease reports whether the route serves the holder of a lease.
-func (to *route) isOfLease() bool {
-	return to.reach == oneLease || to.reach == leases || to.reach == oneValue
+// need returns what a caller must be permitted. A port beside a socket shows only the metrics, and what the
+// status page reads.
+func (to *route) need() auth.Need {
+	isStatus := slices.Contains([]string{"/v1/cluster", "/v1/status", "/v1/jobs", "/v1/events", metricsPath}, to.path)
+	return auth.Need{Role: to.role, Reach: to.reach, IsStatus: isStatus && to.role == access.RoleRead}
 }
 
 // handler serves a request that has been authorized. The name is that of the lock in the path.
 type handler func(w http.ResponseWriter, r *http.Request, name string)
 
-// reach describes which locks a route can reveal or change.
-type reach int
-
-const (
-	allLocks reach = iota // The route is refused to a token with a prefix.
-	listing               // The handler omits the names that are outside the token's prefix.
-	oneLock               // The name in the path must be within the token's prefix.
-	oneLease              // Like oneLock, but a retired token is accepted for an existing lease.
-	leases                // Like oneLease, but the handler checks the names in the body.
-	oneValue              // Like oneLease, but a value secret replaces the token. The handler checks that secret.
-	noLocks               // The route reveals no name of a lock.
-)
-
 // newRoutes returns all routes. The server calls no handler that is not in this table.
 func (s *Server) newRoutes() []route {
 	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
+	const none, read, lock, admin = access.RoleNone, access.RoleRead, access.RoleLock, access.RoleAdmin
 	return []route{
-		{post, acquirePattern, access.RoleLock, oneLease, s.serveAcquire},
-		{post, lockPattern + "/renew", access.RoleLock, oneLease, withBody(validateRenew, s.renew)},
-		{post, lockPattern + "/watch", access.RoleLock, oneLease, withBody(validateWatch, s.renewAndWait)},
-		{post, wire.RenewAllPath, access.RoleLock, leases, s.serveRenewAll},
-		{post, lockPattern + "/release", access.RoleLock, oneLease, withBody(validateRelease, s.release)},
-		{post, lockPattern + "/begin", access.RoleLock, oneLease, withStorage(s, writes, validateBegin, s.begin)},
-		{post, lockPattern + "/finish", access.RoleLock, oneLease, withStorage(s, writes, validateFinish, s.finish)},
-		{post, lockPattern + "/forget", access.RoleLock, oneLease, withStorage(s, writes, validateNothing, s.forget)},
-		{post, lockPattern + "/force", access.RoleAdmin, oneLock, s.pools.actions.serve(s.force)},
-		{post, lockPattern + "/step-down", access.RoleAdmin, oneLock, s.pools.actions.serve(s.stepDown)},
-		{put, lockPattern + "/value", access.RoleLock, oneValue, s.putValue},
-		{get, lockPattern + "/value", access.RoleRead, oneValue, s.getValue},
-		{get, lockPattern + "/holders", access.RoleRead, oneLock, s.getHolders},
-		{get, lockPattern, access.RoleRead, oneLock, s.pools.inspections.serve(serveJSON(s.getLock))},
-		{get, "/v1/values", access.RoleRead, listing, s.pools.scans.serve(serveScan(s.listValues))},
-		{get, "/v1/jobs", access.RoleRead, listing, s.pools.inspections.serve(serveScan(s.listJobs))},
-		{get, "/v1/cluster", access.RoleRead, listing, s.serveCluster},
-		{get, "/v1/status", access.RoleRead, noLocks, serveJSON(s.getStatus)},
-		{post, "/v1/init", access.RoleAdmin, allLocks, s.pools.actions.serve(withBody(validateNothing, s.found))},
-		{get, "/v1/events", access.RoleRead, allLocks, serveJSON(s.getHistory)},
-		{get, metricsPath, access.RoleRead, allLocks, s.metrics},
-		{get, healthPath, access.RoleNone, noLocks, s.health},
-		{get, readyPath, access.RoleNone, noLocks, s.ready},
-		{get, leaderPath, access.RoleNone, noLocks, s.leader},
-		{get, ui.Path, access.RoleNone, noLocks, unnamed(ui.Handler())},
-		{get, rootPath, access.RoleNone, noLocks, unnamed(http.HandlerFunc(ui.Redirect))},
+		{post, acquirePattern, lock, auth.OneLease, s.serveAcquire},
+		{post, lockPattern + "/renew", lock, auth.OneLease, withBody(validateRenew, s.renew)},
+		{post, lockPattern + "/watch", lock, auth.OneLease, withBody(validateWatch, s.renewAndWait)},
+		{post, wire.RenewAllPath, lock, auth.Leases, s.serveRenewAll},
+		{post, lockPattern + "/release", lock, auth.OneLease, withBody(validateRelease, s.release)},
+		{post, lockPattern + "/begin", lock, auth.OneLease, withStorage(s, writes, validateBegin, s.begin)},
+		{post, lockPattern + "/finish", lock, auth.OneLease, withStorage(s, writes, validateFinish, s.finish)},
+		{post, lockPattern + "/forget", lock, auth.OneLease, withStorage(s, writes, validateNothing, s.forget)},
+		{post, lockPattern + "/force", admin, auth.OneLock, withUnit(&s.pools.actions, s.force)},
+		{post, lockPattern + "/step-down", admin, auth.OneLock, withUnit(&s.pools.actions, s.stepDown)},
+		{put, lockPattern + "/value", lock, auth.OneValue, s.putValue},
+		{get, lockPattern + "/value", read, auth.OneValue, s.getValue},
+		{get, lockPattern + "/holders", read, auth.OneLock, s.getHolders},
+		{get, lockPattern, read, auth.OneLock, withUnit(&s.pools.inspections, serveJSON(s.getLock))},
+		{get, "/v1/values", read, auth.Listing, withUnit(&s.pools.scans, serveScan(s.listValues))},
+		{get, "/v1/jobs", read, auth.Listing, withUnit(&s.pools.inspections, serveScan(s.listJobs))},
+		{get, "/v1/cluster", read, auth.Listing, s.serveCluster},
+		{get, "/v1/status", read, auth.NoLocks, serveJSON(s.getStatus)},
+		{post, "/v1/init", admin, auth.AllLocks, withUnit(&s.pools.actions, withBody(validateNothing, s.found))},
+		{get, "/v1/events", read, auth.AllLocks, serveJSON(s.getHistory)},
+		{get, metricsPath, read, auth.AllLocks, s.metrics},
+		{get, healthPath, none, auth.NoLocks, s.health},
+		{get, readyPath, none, auth.NoLocks, s.ready},
+		{get, leaderPath, none, auth.NoLocks, s.leader},
+		{get, ui.Path, none, auth.NoLocks, unnamed(ui.Handler())},
+		{get, rootPath, none, auth.NoLocks, unnamed(http.HandlerFunc(ui.Redirect))},
 	}
 }
 
 // dispatch authorizes a request before its body is read, and passes it to the handler of its route.
 // A caller without a valid token does not learn which paths exist.
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
-	from := s.auth.identify(r)
+	from := s.identify(r)
 	to, name, err := s.findRoute(r)
 	switch {
-	case err == nil && to.reach == oneValue && isDelegated(r) && !from.statusOnly:
+	case err == nil && to.reach == auth.OneValue && isDelegated(r) && !from.IsStatusOnly:
 	case err == nil:
-		err = cmp.Or(from.authorize(to, name), checkQuery(r.URL))
-	case !from.isCurrent() && !ui.Serves(r.URL.Path):
-		err = errUnauthorized()
+		err = cmp.Or(from.Authorize(to.need(), name), checkQuery(r.URL))
+	case !from.IsCurrent() && !ui.Serves(r.URL.Path):
+		err = auth.UnauthorizedError()
 	}
 	if err != nil {
-		s.auth.refuse(w, r, err)
+		s.refuseRequest(w, r, from, err)
 		return
 	}
-	if to.role != access.RoleNone && from.scope.Role != access.RoleNone && !from.statusOnly {
-		authenticateConn(w, r, from.scope.Prefix)
+	if to.role != access.RoleNone && from.Scope.Role != access.RoleNone && !from.IsStatusOnly {
+		authenticateConn(w, r, from.Scope.Prefix)
 	}
-	if to.isOfLease() {
+	if to.reach.IsOfLease() {
 		w.Header().Set(wire.AgentHeader, url.PathEscape(s.cfg.Node.Name()))
 	}
-	if err := s.pools.awaitTurn(r.Context(), from.share()); err != nil {
+	if err := s.pools.awaitTurn(r.Context(), from.Share()); err != nil {
 		writeError(w, err)
 		return
 	}
-	to.serve(w, from.attach(r), name)
+	to.serve(w, from.Attach(r), name)
+}
+
+// identify returns what the user or the token of a request permits.
+func (s *Server) identify(r *http.Request) auth.Caller {
+	var user auth.Caller
+	if c := connOf(r); c != nil {
+		user = c.user
+	}
+	return s.tokens.Identify(r, user, mountOf(r.Context()) != nil)
 }
 
 // checkQuery rejects a malformed query. Ignoring a parameter such as a prefix would widen the call.

@@ -83,9 +83,9 @@ func (s *Server) readCall(c *conn, in *screenedInput) (call newCall, keepAlive, 
 	if err != nil || r.Header.Get("Expect") != "" {
 		return call, false, false
 	}
-	from := s.auth.identify(r.WithContext(withConn(r.Context(), c)))
+	from := s.identify(r.WithContext(withConn(r.Context(), c)))
 	to, name, err := s.findRoute(r)
-	if err != nil || to.path != acquirePattern || from.retired || from.authorize(to, name) != nil {
+	if err != nil || to.path != acquirePattern || from.IsRetired || from.Authorize(to.need(), name) != nil {
 		return call, false, false
 	}
 	var request wire.AcquireRequest
@@ -95,7 +95,7 @@ func (s *Server) readCall(c *conn, in *screenedInput) (call newCall, keepAlive, 
 	}
 	isWhole := err == nil && reader.Buffered() == 0 && in.offset == len(in.data)
 	isValid := min(request.WaitMS, request.PollMS) >= 0 && max(request.WaitMS, request.PollMS) <= maxWaitMS
-	call = s.newCallOf(name, from.scope.Prefix, &request, milliseconds(request.PollMS))
+	call = s.newCallOf(name, from.Scope.Prefix, &request, milliseconds(request.PollMS))
 	return call, !r.Close, isWhole && isValid && !s.isRepetition(name, &request)
 }
 

@@ -61,7 +61,7 @@ func (l *lease) checkSecret(secret string) error {
 // hasSuffix reports whether a response for this lease has carried the suffix of the secret. The
 // caller must hold l.mu.
 func (l *lease) hasSuffix(secret string) bool {
-	return l.reported && strings.HasSuffix(secret, l.secretSuffix())
+	return l.hold.reported && strings.HasSuffix(secret, l.secretSuffix())
 }
 
 func errUnknownLease() *status.Error {

@@ -16,6 +16,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/api/ui"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/transport/x/sockets"
@@ -89,9 +91,10 @@ type Server struct {
 	cfg          Config
 	http         limitedServer
 	routes       []route
-	auth         *authenticator
+	tokens       *auth.Tokens
+	refusals     refusals
 	leases       *leaseTable
-	unadmitted   *permits // The new requests that the node has not admitted, by prefix.
+	unadmitted   *share.Permits // The new requests that the node has not admitted, by prefix.
 	pools        *pools
 	cache        *inspectionCache
 	jobs         jobCopies
@@ -112,9 +115,9 @@ func New(cfg Config) *Server {
 	if cfg.MaxConns == nil {
 		cfg.MaxConns = sockets.MaxAPI
 	}
-	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log, clock: cfg.Clock}, closing: make(chan struct{})}
+	s := &Server{cfg: cfg, tokens: &auth.Tokens{Clock: cfg.Clock}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log, cfg.Node)
-	s.unadmitted = newPermits(maxUnadmitted, cfg.Clock)
+	s.unadmitted = share.NewPermits(maxUnadmitted, cfg.Clock)
 	s.pools = newPools()
 	s.cache = newInspectionCache(cfg.Node)
 	s.jobs.byPrefix = make(map[string]*jobCopy)
@@ -127,16 +130,16 @@ func New(cfg Config) *Server {
 }
 
 // SetTokens changes the API tokens that the server accepts. The leases of a token that is no longer
-// listed end unless another token renews them; see revocation.go.
-func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
+// listed end unless another token renews them; see package auth.
+func (s *Server) SetTokens(tokens ...string) { s.tokens.Set(tokens) }
 
 // RequiresToken reports whether the server has API tokens.
-func (s *Server) RequiresToken() bool { return s.auth.requiresToken() }
+func (s *Server) RequiresToken() bool { return s.tokens.AreRequired() }
 
 // Handler returns the handler of all requests on the server's own listeners. See also
 // [Server.ServeMounted].
 func (s *Server) Handler() http.Handler {
-	anyHost := func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }
+	anyHost := func() bool { return s.cfg.AnyHost && s.tokens.AreRequired() }
 	return checkOrigin(http.HandlerFunc(s.dispatch), anyHost)
 }
 
@@ -193,7 +196,7 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 		return
 	}
 	body := readiness{Status: "not ready"}
-	if callerOf(r.Context()).isCurrent() {
+	if auth.CallerOf(r.Context()).IsCurrent() {
 		body.Reason = ErrorOf(err).Message
 		body.Problem = ErrorOf(err).Problem
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 )
 
 func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }
@@ -117,12 +118,10 @@ func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
 
 func wantEmptyPools(t *testing.T, all *pools) {
 	t.Helper()
-	for _, p := range []*pool{&all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
-		p.mu.Lock()
-		if p.usage.total != 0 || len(p.usage.byPrefix)+len(p.claims)+len(p.waiters) != 0 {
-			t.Errorf("the pool of %s is not empty", p.resource)
+	for _, p := range []*share.Pool{&all.cached, &all.pages, &all.slots, &all.exits, &all.updates, &all.scans, &all.inspections, &all.actions} {
+		if !p.IsIdle() {
+			t.Errorf("the pool of %s is not empty", p.Resource)
 		}
-		p.mu.Unlock()
 	}
 }
 
@@ -169,7 +168,7 @@ func TestWaitersForSemaphoresCountWithAllTheirSlots(t *testing.T) {
 func TestExitIsNoticedBeyondTheShareOfExitWatches(t *testing.T) {
 	inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {
 		c.server.SetTokens(adminOf("a"))
-		c.server.pools.exits.limit = 8
+		c.server.pools.exits.Limit = 8
 		c.grab(adminOf("a"), "a", 10, post("PREFIXNNNN/acquire", "{"+callerField+"}"))
 		if got := c.server.exitMonitors.Load(); got != 4 {
 			t.Errorf("%d leases wait for an exit, want 4", got)

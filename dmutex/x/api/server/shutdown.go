@@ -59,10 +59,10 @@ func (s *Server) beginStop(mode stopMode) {
 func (l *lease) prepareStop(drain bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	canRetry := !drain && l.retriable
+	canRetry := !drain && l.wait.retriable
 	switch {
 	case l.ended != nil:
-	case !l.reported && !canRetry:
+	case !l.hold.reported && !canRetry:
 		// Either no agent follows, or this waiter cannot repeat its acquire call there. Its request
 		// would only block other waiters.
 		l.refuse(errClosing())
@@ -148,8 +148,8 @@ func (s *Server) awaitStorageCalls() {
 	timeout := time.After(s.pace() / 4)
 	for _, l := range s.leases.close() {
 		select {
-		case l.storing <- struct{}{}:
-			<-l.storing
+		case l.writes.storing <- struct{}{}:
+			<-l.writes.storing
 		case <-timeout:
 			return
 		}
@@ -166,7 +166,7 @@ func (l *lease) saveIfStopping() {
 	if l.seesCaller() {
 		l.terms.InitStart = l.server.cfg.Processes.StartTime(1)
 	}
-	l.terms.APIToken = l.server.auth.save(l.token)
+	l.terms.APIToken = l.server.tokens.Save(l.token.caller)
 	note, _ := json.Marshal(l.terms) // Plain fields cannot fail to encode.
 	l.held.SetNote(note)
 }
@@ -188,10 +188,10 @@ func (s *Server) restoreLeases() {
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
 			l.terms.Caller = wire.Process{} // This agent runs in another PID namespace.
 		}
-		token := s.auth.restore(t.APIToken, saved.Lock)
-		l.prefix = token.scope.Prefix
+		token := s.tokens.Restore(t.APIToken, saved.Lock)
+		l.prefix = token.Scope.Prefix
 		l.mu.Lock()
-		l.reported = true
+		l.hold.reported = true
 		// The saved expiry may be earlier than what the caller was promised, because the previous
 		// agent may have responded again after it saved the lease. No such promise exceeds the
 		// TTL of the lease.

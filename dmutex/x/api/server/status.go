@@ -12,6 +12,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 )
@@ -90,18 +92,18 @@ func (s *Server) getLock(ctx context.Context, _ url.Values, name string) (status
 // serveCluster serves GET /v1/cluster within the share of the caller. The cache already limits the
 // rate at which status pages query the members, so they count only until they have their response.
 func (s *Server) serveCluster(w http.ResponseWriter, r *http.Request, name string) {
-	share := &s.pools.inspections
+	pool := &s.pools.inspections
 	if r.URL.Query().Has("cached") {
-		share = &s.pools.pages
+		pool = &s.pools.pages
 	}
-	share.serve(serveJSON(s.getCluster))(w, r, name)
+	withUnit(pool, serveJSON(s.getCluster))(w, r, name)
 }
 
 // getCluster returns the response to GET /v1/cluster.
 func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (status.Cluster, error) {
 	limit, err := parseLimit(query)
 	if lock := query.Get("lock"); err == nil && lock != "" {
-		err = callerOf(ctx).require(access.RoleRead, lock)
+		err = auth.CallerOf(ctx).Require(access.RoleRead, lock)
 	}
 	if err != nil {
 		return status.Cluster{}, err
@@ -125,7 +127,7 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 
 // inspectCached inspects the cluster through the cache, within the share of the caller.
 func (s *Server) inspectCached(ctx context.Context, lock string) (status.Cluster, error) {
-	free, err := s.pools.cached.take(claim{callerOf(ctx).share(), lock, 1})
+	free, err := s.pools.cached.Take(share.Claim{Prefix: auth.CallerOf(ctx).Share(), Lock: lock, Units: 1})
 	if err != nil {
 		return status.Cluster{}, err
 	}
@@ -139,7 +141,7 @@ func (s *Server) getHistory(ctx context.Context, query url.Values, _ string) (wi
 		return wire.History{}, errNoSuchPath()
 	}
 	limit, err := parseLimit(query)
-	history := s.cfg.History(!callerOf(ctx).statusOnly)
+	history := s.cfg.History(!auth.CallerOf(ctx).IsStatusOnly)
 	history.Node = s.cfg.Node.Status().Name
 	history.Entries, history.Omitted = truncate(history.Entries, limit)
 	return history, err
@@ -148,7 +150,7 @@ func (s *Server) getHistory(ctx context.Context, query url.Values, _ string) (wi
 // selects reports whether a name satisfies the parameters prefix and match, and is within the
 // prefix of the caller's token.
 func selects(ctx context.Context, query url.Values, name string) bool {
-	return callerOf(ctx).scope.Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
+	return auth.CallerOf(ctx).Scope.Covers(name) && strings.HasPrefix(name, query.Get("prefix")) &&
 		wire.Matches(name, query.Get("match"))
 }
 

@@ -85,12 +85,12 @@ func (s *Server) inOrder(
 // and calls work if admit has returned nil.
 func (l *lease) store(ctx context.Context, admit func() error, work storageWork) (any, error) {
 	select {
-	case l.storing <- struct{}{}:
-		defer func() { <-l.storing }()
+	case l.writes.storing <- struct{}{}:
+		defer func() { <-l.writes.storing }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	free, err := l.server.pools.updates.await(ctx, l.prefix)
+	free, err := l.server.pools.updates.Await(ctx, l.prefix)
 	if err != nil {
 		return nil, err
 	}

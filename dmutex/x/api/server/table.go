@@ -12,6 +12,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
 	"github.com/treequorum/dmutex/dmutex/x/explain"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/advice"
@@ -32,9 +34,9 @@ type leaseTable struct {
 	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
 	ended      map[string]*endedLease
 	endedOrder []string      // The keys of ended, oldest first.
-	leases     usage         // The active leases.
-	conns      usage         // The connections that are reserved for blocking calls.
-	spareConns usage         // The part of conns that takeSpareConn has reserved.
+	leases     share.Usage   // The active leases.
+	conns      share.Usage   // The connections that are reserved for blocking calls.
+	spareConns share.Usage   // The part of conns that takeSpareConn has reserved.
 	closed     bool          // No more leases are admitted.
 	empty      chan struct{} // Closed when the table is closed and has no active lease.
 	warnedAt   time.Time     // When the log last had the details of a refusal.
@@ -97,15 +99,15 @@ func (t *leaseTable) withdraw(ticket string) (*lease, error) {
 
 // admit adds l to the table and returns it. If an active lease has the same lock name and secret,
 // admit returns that lease instead. A caller with a retired token cannot add a lease.
-func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
+func (t *leaseTable) admit(l *lease, from auth.Caller) (*lease, error) {
 	limits := t.limits()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.active[l.ticket] != nil:
 		return t.active[l.ticket], nil
-	case from.retired:
-		return nil, errUnauthorized()
+	case from.IsRetired:
+		return nil, auth.UnauthorizedError()
 	case t.ended[l.ticket] != nil:
 		response := t.ended[l.ticket].response
 		if isWaitFailure(response) {
@@ -117,8 +119,8 @@ func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	case len(t.active) >= limits.leases:
 		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock "+
 			"or wait for one; try again later", limits.leases))
-	case !t.leases.allows(l.prefix, 1, limits.leases):
-		return nil, t.refuse(errShareUsedUp(l.prefix, "leases and waiters").Message)
+	case !t.leases.Allows(l.prefix, 1, limits.leases):
+		return nil, t.refuse(share.UsedUpError(l.prefix, "leases and waiters").Message)
 	}
 	if err := t.checkConn(&t.conns, l.prefix, limits.blocked); err != nil {
 		return nil, err
@@ -132,7 +134,7 @@ func (t *leaseTable) isFull() bool {
 	limits := t.limits()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.active) >= limits.leases || t.conns.total >= limits.blocked
+	return len(t.active) >= limits.leases || t.conns.Total() >= limits.blocked
 }
 
 // restore adds a lease of the previous agent. No limit applies, because it was admitted before.
@@ -144,9 +146,9 @@ func (t *leaseTable) restore(l *lease) {
 
 func (t *leaseTable) insert(l *lease) {
 	t.active[l.ticket] = l
-	t.leases.add(l.prefix, 1)
+	t.leases.Add(l.prefix, 1)
 	if l.terms.Polls {
-		t.conns.add(l.prefix, 1)
+		t.conns.Add(l.prefix, 1)
 	}
 }
 
@@ -172,9 +174,9 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 	if t.exclusive[l.name] == l {
 		delete(t.exclusive, l.name)
 	}
-	t.leases.add(l.prefix, -1)
+	t.leases.Add(l.prefix, -1)
 	if l.terms.Polls {
-		t.conns.add(l.prefix, -1)
+		t.conns.Add(l.prefix, -1)
 	}
 	if t.closed && len(t.active) == 0 {
 		close(t.empty)
@@ -217,14 +219,14 @@ func (t *leaseTable) takeConn(prefix string) error {
 	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
 		return err
 	}
-	t.conns.add(prefix, 1)
+	t.conns.Add(prefix, 1)
 	return nil
 }
 
 func (t *leaseTable) freeConn(prefix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.conns.add(prefix, -1)
+	t.conns.Add(prefix, -1)
 }
 
 // takeSpareConn is like takeConn, but leaves half of the connections to other calls. Otherwise the
@@ -239,27 +241,27 @@ func (t *leaseTable) takeSpareConn(prefix string) error {
 	if err := t.checkConn(&t.conns, prefix, limits.blocked); err != nil {
 		return err
 	}
-	t.spareConns.add(prefix, 1)
-	t.conns.add(prefix, 1)
+	t.spareConns.Add(prefix, 1)
+	t.conns.Add(prefix, 1)
 	return nil
 }
 
 func (t *leaseTable) freeSpareConn(prefix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.spareConns.add(prefix, -1)
-	t.conns.add(prefix, -1)
+	t.spareConns.Add(prefix, -1)
+	t.conns.Add(prefix, -1)
 }
 
 // checkConn returns an error unless a prefix may add one connection to conns. The caller must
 // hold t.mu.
-func (t *leaseTable) checkConn(conns *usage, prefix string, limit int) error {
+func (t *leaseTable) checkConn(conns *share.Usage, prefix string, limit int) error {
 	switch {
-	case conns.total >= limit:
+	case conns.Total() >= limit:
 		return t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
 			"try again later, or %s for the agent", limit, advice.RaiseFileLimit))
-	case !conns.allows(prefix, 1, limit):
-		return t.refuse(errShareUsedUp(prefix, "connections for blocking calls").Message)
+	case !conns.Allows(prefix, 1, limit):
+		return t.refuse(share.UsedUpError(prefix, "connections for blocking calls").Message)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -38,19 +39,19 @@ func validateWrite(r *wire.WriteRequest) error {
 
 // getValue serves GET /v1/locks/{name}/value. Without the headers of a storage call, it only peeks.
 func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
-	from := callerOf(r.Context())
+	from := auth.CallerOf(r.Context())
 	peeks := r.Header[wire.SecretHeader] == nil && r.Header[wire.SequenceHeader] == nil
-	denied := from.require(access.RoleLock, name)
+	denied := from.Require(access.RoleLock, name)
 	switch {
 	case r.URL.RawQuery != "":
 		writeError(w, badRequest("this call takes no query: "+
 			"to read under the lock, send the headers %s and %s", wire.SecretHeader, wire.SequenceHeader))
 	case isDelegated(r):
 		withValueSecret(s, reads, validateNothing, s.readOrPeek)(w, r, name)
-	case peeks && from.retired:
-		writeError(w, errUnauthorized())
+	case peeks && from.IsRetired:
+		writeError(w, auth.UnauthorizedError())
 	case peeks:
-		s.pools.scans.serve(withBody(validateNothing, s.peek))(w, r, name)
+		withUnit(&s.pools.scans, withBody(validateNothing, s.peek))(w, r, name)
 	case denied != nil:
 		writeError(w, denied)
 	default:
@@ -93,7 +94,7 @@ func (s *Server) listValues(ctx context.Context, query url.Values) (wire.ValueLi
 	list := wire.ValueList{Values: []status.ValueInfo{}, Next: query.Get("after")}
 	limit, err := parseLimit(query)
 	// Omitting other names would not be enough, because Next could reveal one.
-	prefix, overlaps := commonNames(query.Get("prefix"), callerOf(ctx).scope.Prefix)
+	prefix, overlaps := commonNames(query.Get("prefix"), auth.CallerOf(ctx).Scope.Prefix)
 	if err != nil || !overlaps {
 		return wire.ValueList{Values: list.Values}, err
 	}

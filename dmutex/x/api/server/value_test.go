@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/access"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
+	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
@@ -81,7 +82,7 @@ func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
 			{"b/", "c", "", nil},
 		} {
 			scope, _ := access.NewScope("read", test.token)
-			ctx := (&caller{scope: scope}).attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
+			ctx := (&auth.Caller{Scope: scope}).Attach(httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)).Context()
 			var got []string
 			for query := (url.Values{"prefix": {test.prefix}, "limit": {test.limit}}); ; {
 				page, err := server.listValues(ctx, query)

@@ -1,4 +1,4 @@
-package server
+package auth
 
 import (
 	"net"
@@ -16,37 +16,21 @@ import (
 // admits a user, and the kernel reports who that is. A port proves nothing about its callers, so
 // beside a socket they may only see the status, without the texts that the work of callers has produced.
 
-// statusOnlyShare is the share of all callers that may only see the status. No prefix of a token
-// has a control character.
-const statusOnlyShare = "\x00"
-
-// userOf returns what the user at the other end of a connection may do without an API token. The
+// UserOf returns what the user at the other end of a connection may do without an API token. The
 // result permits nothing unless the connection has come through the API's socket.
-func userOf(socket net.Conn) caller {
+func UserOf(socket net.Conn) Caller {
 	local, ok := socket.(*access.Conn)
 	if !ok {
-		return caller{}
+		return Caller{}
 	}
-	user := caller{scope: access.Scope{Role: access.RoleLock}, uid: strconv.Itoa(local.UID)}
+	user := Caller{Scope: access.Scope{Role: access.RoleLock}, uid: strconv.Itoa(local.UID)}
 	if local.UID == 0 || local.UID == os.Geteuid() {
-		user.scope.Role = access.RoleAdmin
+		user.Scope.Role = access.RoleAdmin
 	}
 	return user
 }
 
-func statusOnlyCaller() caller {
-	return caller{scope: access.Scope{Role: access.RoleRead}, statusOnly: true}
-}
-
-// authorizeStatusOnly permits the metrics, and what the status page needs. It refuses each route
-// that it does not list.
-func authorizeStatusOnly(to *route) error {
-	switch to.path {
-	case "/v1/cluster", "/v1/status", "/v1/jobs", "/v1/events", metricsPath:
-		if to.role == access.RoleRead {
-			return nil
-		}
-	}
+func errStatusOnly() error {
 	return status.CodePermissionDenied.Errorf("this port only shows the status: " +
 		"use the agent's socket, which is the default of --api, or give the agent API tokens")
 }
@@ -55,8 +39,8 @@ func errNotAdministrator() error {
 	return status.CodePermissionDenied.Errorf("only root and the agent's user may do this: use sudo")
 }
 
-// addTo adds the caller's user, or else its address, to a log.
-func (c caller) addTo(log logrus.FieldLogger) logrus.FieldLogger {
+// AddTo adds the caller's user, or else its address, to a log.
+func (c Caller) AddTo(log logrus.FieldLogger) logrus.FieldLogger {
 	if c.uid != "" {
 		return log.WithField(logging.UIDKey, c.uid)
 	}

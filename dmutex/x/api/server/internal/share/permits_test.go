@@ -1,4 +1,4 @@
-package server
+package share
 
 import (
 	"fmt"
@@ -10,18 +10,18 @@ import (
 
 // burst is a number of calls that have asked for their permits at the same time.
 type burst struct {
-	permits *permits
+	permits *Permits
 	now     time.Duration
 	frees   []func() // The calls that have not ended, oldest first.
 }
 
 func newBurst(calls int) *burst {
 	b := new(burst)
-	b.permits = newPermits(maxUnadmitted, func() time.Duration { return b.now })
+	b.permits = NewPermits(16, func() time.Duration { return b.now })
 	frees := make([]func(), calls)
 	for i := range frees {
 		call := &admission.Call{Admit: func() { b.frees = append(b.frees, frees[i]) }}
-		free, ok := b.permits.take("", call)
+		free, ok := b.permits.Take("", call)
 		frees[i] = free
 		if ok {
 			call.Admit()
@@ -41,7 +41,7 @@ func (b *burst) serve(batch int, roundTrip time.Duration, check func(served int,
 		b.frees = b.frees[1:]
 		free()
 		needed := time.Duration(b.permits.waiting.Load()) * roundTrip / time.Duration(batch)
-		check(served, b.permits.expectedWait(""), needed)
+		check(served, b.permits.ExpectedWait(""), needed)
 	}
 }
 

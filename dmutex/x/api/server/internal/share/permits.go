@@ -1,4 +1,4 @@
-package server
+package share
 
 import (
 	"sync"
@@ -13,12 +13,12 @@ import (
 // little about the next ones.
 const smoothing = 64
 
-// permits lets a fixed number of calls proceed in each group. The other calls wait in the order of
+// Permits lets a fixed number of calls proceed in each group. The other calls wait in the order of
 // package admission. It is safe for concurrent use.
-type permits struct {
+type Permits struct {
 	limit   int
 	clock   func() time.Duration
-	waiting atomic.Int64 // The number of calls that wait, in all groups.
+	waiting atomic.Int64
 
 	mu     sync.Mutex
 	groups map[string]*permitGroup // The groups that use a permit.
@@ -31,12 +31,16 @@ type permitGroup struct {
 	interval time.Duration // The moving average of the time between two turns.
 }
 
-func newPermits(limit int, clock func() time.Duration) *permits {
-	return &permits{limit: limit, clock: clock, groups: make(map[string]*permitGroup)}
+// NewPermits returns permits with a limit for each group.
+func NewPermits(limit int, clock func() time.Duration) *Permits {
+	return &Permits{limit: limit, clock: clock, groups: make(map[string]*permitGroup)}
 }
 
-// expectedWait returns how long the group needs to serve the calls that are waiting.
-func (p *permits) expectedWait(group string) time.Duration {
+// Waiting returns the number of calls that wait, in all groups.
+func (p *Permits) Waiting() int64 { return p.waiting.Load() }
+
+// ExpectedWait returns how long the group needs to serve the calls that are waiting.
+func (p *Permits) ExpectedWait(group string) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := p.groups[group]; g != nil {
@@ -45,12 +49,12 @@ func (p *permits) expectedWait(group string) time.Duration {
 	return 0
 }
 
-// take reports whether a call has a permit at once. Otherwise the call waits until call.Admit is
+// Take reports whether a call has a permit at once. Otherwise the call waits until call.Admit is
 // called, which must not block.
 //
 // In both cases, the caller must call free. That function does not block, and may be called
 // repeatedly. Once it has returned, call.Admit is not called.
-func (p *permits) take(group string, call *admission.Call) (free func(), ok bool) {
+func (p *Permits) Take(group string, call *admission.Call) (free func(), ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.groups[group]
@@ -72,7 +76,7 @@ func (p *permits) take(group string, call *admission.Call) (free func(), ok bool
 	return free, false
 }
 
-func (p *permits) free(group string, call *admission.Call) {
+func (p *Permits) free(group string, call *admission.Call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.groups[group]
