@@ -19,7 +19,7 @@ const maxPassGap = 20 * time.Second
 type CopyRules struct {
 	Part      wire.JobQuery // The query for each part, without After.
 	MaxJobs   int           // If it is not zero, a pass ends after so many jobs.
-	MinAge    time.Duration // It also applies after an error.
+	MinAge    time.Duration // [Copy.Complete] also waits for these two times after an error.
 	AgePerJob time.Duration // It keeps the traffic from growing with the list.
 }
 
@@ -70,9 +70,17 @@ func (c *Copy) Complete(ctx context.Context, list Lister) {
 		return
 	}
 	defer c.turn.Release()
-	for isDue := !time.Now().Before(c.staleAt); isDue; {
-		isDue = c.refresh(ctx, list) == nil && c.next != ""
+	for isDue := !time.Now().Before(c.staleAt); isDue; isDue = c.next != "" {
+		if c.refresh(ctx, list) != nil {
+			c.keep()
+			return
+		}
 	}
+}
+
+// keep sets the time at which the present jobs become stale.
+func (c *Copy) keep() {
+	c.staleAt = time.Now().Add(max(c.rules.MinAge, time.Duration(len(c.Latest()))*c.rules.AgePerJob))
 }
 
 func (c *Copy) refresh(ctx context.Context, list Lister) error {
@@ -80,7 +88,6 @@ func (c *Copy) refresh(ctx context.Context, list Lister) error {
 	query.After = c.next
 	part, err := list(ctx, query)
 	if err != nil {
-		c.staleAt = time.Now().Add(c.rules.MinAge)
 		return err
 	}
 	isLate := c.hasGap || time.Since(c.readAt) > maxPassGap
@@ -88,7 +95,7 @@ func (c *Copy) refresh(ctx context.Context, list Lister) error {
 	c.readAt = time.Now()
 	c.replace(part)
 	if c.next == "" && !c.hasGap {
-		c.staleAt = c.readAt.Add(max(c.rules.MinAge, time.Duration(len(c.Latest()))*c.rules.AgePerJob))
+		c.keep()
 	}
 	return nil
 }
