@@ -3,8 +3,8 @@
 import asyncio
 import contextlib
 import ctypes
-import signal
 import os
+import signal
 import sys
 import threading
 import time

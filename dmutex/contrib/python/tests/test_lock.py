@@ -155,6 +155,16 @@ def test_the_end_of_the_block_reports_a_loss(name, force, error, expected):
     assert error in (raised.value, raised.value.__context__)
 
 
+def test_each_client_resolves_its_own_relative_file(name, tmp_path, monkeypatch):
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "token").write_text("x" * 32)
+    monkeypatch.chdir(tmp_path)
+    with dmutex.Client(token_file="token").lock(name):
+        monkeypatch.chdir("empty")
+    with pytest.raises(OSError, match="token"):
+        dmutex.Client(token_file="token").lock(name).acquire()
+
+
 def test_tls_and_a_replaced_token(name, program, start_agent, tmp_path, monkeypatch):
     plain = os.environ["DMUTEX_API"]
     monkeypatch.chdir(tmp_path)

@@ -58,14 +58,22 @@ class Client:
         self._api = api
         self._token = (token, os.fspath(token_file))
         self._ca_file = os.fspath(ca_file)
+        self._absolute: dict[str, str] = {}
 
     def _agents(self) -> Agents:
         def variable(suffix: str) -> str:
             return os.environ.get("DMUTEX_API" + suffix, "").strip()
 
-        token = self._token if any(self._token) else (variable("_TOKEN"), variable("_TOKEN_FILE"))
+        token, file = self._token if any(self._token) else (variable("_TOKEN"), variable("_TOKEN_FILE"))
         api = self._api or variable("")
-        return _agents_for(api, *token, self._ca_file or variable("_CA_FILE"))
+        ca_file = self._ca_file or variable("_CA_FILE")
+        return _agents_for(api, token, self._anchored(file), self._anchored(ca_file))
+
+    def _anchored(self, path: str) -> str:
+        """Return a path that names the same file after the program has changed its directory."""
+        if path and not os.path.isabs(path) and path not in self._absolute:
+            self._absolute[path] = os.path.join(os.getcwd(), path)
+        return self._absolute.get(path, path)
 
     def lock(
         self, name: str, *, timeout: float | None = None, shared: bool = False,

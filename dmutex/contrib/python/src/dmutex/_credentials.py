@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import ssl
 from typing import NamedTuple
@@ -32,8 +31,8 @@ class CredentialFiles:
 
     def __init__(self, token: str, token_file: str, ca_file: str, secure: bool) -> None:
         self._token = token
-        self._token_file = _anchored(token_file)
-        self._ca_file = _anchored(ca_file)
+        self._token_file = token_file
+        self._ca_file = ca_file
         self._secure = secure
         self.latest = self._read()
 
@@ -67,8 +66,3 @@ class CredentialFiles:
         # A flooded agent serves such a handshake before those of other programs.
         context.set_alpn_protocols(["http/1.1", "dmutex-client"])
         return context
-
-
-def _anchored(path: str) -> str:
-    """Return a path that names the same file after the program has changed its directory."""
-    return path if not path or os.path.isabs(path) else os.path.join(os.getcwd(), path)
