@@ -119,13 +119,13 @@ func unreachedBounds() map[string]string {
 			node.MaxDiskError node.MaxListedLeases node.MaxReportLocks node.maxValidates value.MaxData value.maxListed
 			node.MaxReportProblems problem.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
 			transport.MaxFrame transport.maxIdleBuffer transport.maxLen wire.MaxUnused wire.MaxSchedulerZones
-			wire.MaxRenewed job.maxDeferred dmutex.maxCachedJobs`,
+			wire.MaxRenewed job.maxDeferred`,
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers proxy.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets access.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,
 		"It takes many busy clients, so tests in package node fill it.": "node.maxWatchers node.maxRequestsPerLock",
-		"Each entry needs a job that has failed to remove its attempt.": "dmutex.maxDiscards",
-		"It holds only messages for the log.":                           "dmutex.maxFirstEvents diagnose.maxNotices",
+		"Each entry needs a job that has failed to remove its attempt.": "local.maxDiscards",
+		"It holds only messages for the log.":                           "local.maxFirstEvents diagnose.maxNotices",
 	}
 }
 

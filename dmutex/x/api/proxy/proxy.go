@@ -245,7 +245,7 @@ type Backlog struct {
 // Lease is a held lock. Its methods are safe for concurrent use. Only the methods that take a
 // context wait for the network.
 type Lease interface {
-	// The methods of this group are those of dmutex.Lease.
+	// The methods of this group are those of dmutex.Lease, but a lock under this context does not count as nested.
 	ID() string
 	Slot() int
 	Context() context.Context
