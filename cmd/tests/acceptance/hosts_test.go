@@ -155,7 +155,7 @@ func (c *cluster) stop(names ...string) {
 func (c *cluster) retire(names ...string) {
 	for _, name := range names {
 		c.jobs.excuse(name)
-		c.must(c.Drain(c.t.Context(), name))
+		c.must(c.StopForGood(c.t.Context(), name))
 	}
 }
 

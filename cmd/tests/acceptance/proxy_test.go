@@ -214,7 +214,7 @@ func (p *proxied) maintain() {
 	mark := p.mark()
 	p.candidates[host].stop(syscall.SIGTERM)
 	<-p.candidates[host].done
-	p.cluster.must(p.cluster.Drain(p.cluster.t.Context(), host))
+	p.cluster.must(p.cluster.StopForGood(p.cluster.t.Context(), host))
 	p.cluster.launch(host)
 	p.startCandidate(host)
 	p.cluster.awaitReady(host)

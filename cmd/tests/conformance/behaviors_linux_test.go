@@ -234,7 +234,7 @@ func jobThatDoesNotListen(s *setup) {
 func jobAtStoppingAgent(s *setup) {
 	r := s.start(1)
 	r.expect("job waits", "started")
-	r.must(r.agents.Drain(r.t.Context(), "n1"))
+	r.must(r.agents.StopForGood(r.t.Context(), "n1"))
 	r.must(r.agents.Start(r.t.Context(), "n1"))
 	r.agents.MustBeReady(r.t, "n1")
 	r.expectFailedRun()

@@ -44,7 +44,7 @@ var endings = []ending{
 		pause(t, holder)
 	}},
 	{name: "drain-agent", polite: true, status: 70, cause: func(t testing.TB, f *fleet.Fleet, _ *fleet.Process) {
-		must(t, f.Drain(t.Context(), "n1"))
+		must(t, f.StopForGood(t.Context(), "n1"))
 	}},
 	{name: "kill-agent", status: 70, cause: func(t testing.TB, f *fleet.Fleet, _ *fleet.Process) {
 		must(t, f.Kill("n1"))

@@ -184,7 +184,7 @@ func (c *endingCase) stop(t testing.TB, f *fleet.Fleet, r *endingRun, pause time
 	case strings.Contains(c.who, "--force"):
 		start(t, f, f.On("n1", "unlock", "job", "--force", "--yes"))
 	case c.who == "a stop of the agent":
-		must(t, f.Drain(t.Context(), "n1"))
+		must(t, f.StopForGood(t.Context(), "n1"))
 		must(t, f.Start(t.Context(), "n1"))
 		f.MustBeReady(t)
 	case strings.Contains(c.who+c.how, "signal n to"):

@@ -83,7 +83,7 @@ func (s *leaseSet) stop(cause *exit.Error) {
 	})
 }
 
-// stopOnStepDown stops the work when an operator or a draining agent asks the holder to step down.
+// stopOnStepDown stops the work when an operator or a stopping agent asks the holder to step down.
 func (s *leaseSet) stopOnStepDown(lease *commandLease) {
 	select {
 	case <-lease.acquired.StepDownRequested():

@@ -524,9 +524,9 @@ func (f *Fleet) Shutdown(ctx context.Context, name string) error {
 	return f.shutDown(ctx, name, syscall.SIGTERM)
 }
 
-// Drain sends SIGINT to an agent and returns when it has exited. The agent first waits for its
+// StopForGood sends SIGINT to an agent and returns when it has exited. The agent first waits for its
 // leases to be released.
-func (f *Fleet) Drain(ctx context.Context, name string) error {
+func (f *Fleet) StopForGood(ctx context.Context, name string) error {
 	return f.shutDown(ctx, name, syscall.SIGINT)
 }
 

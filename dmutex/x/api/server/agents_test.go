@@ -134,7 +134,7 @@ type fault struct {
 func faults() map[string]fault {
 	return map[string]fault{
 		"killed":      {(*lossyCaller).kill, 0},
-		"draining":    {func(caller *lossyCaller) { caller.agents["n01"].Drain() }, 0},
+		"draining":    {func(caller *lossyCaller) { caller.agents["n01"].Stop() }, 0},
 		"silent":      {func(caller *lossyCaller) { caller.set(func() { caller.silent = true }) }, 5 * time.Second},
 		"partitioned": {func(caller *lossyCaller) { caller.nodes.Links().Isolate("n01") }, testTTL + 2*time.Second},
 	}

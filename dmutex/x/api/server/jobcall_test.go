@@ -164,7 +164,7 @@ func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
 		"it cannot start because its agent stops": func(c *cluster, j *jobRun) {
 			lease := j.want("200", "")
 			c.nodes.Links().SetAll(func(_, _ string) lab.Link { return lab.Link{Delay: 50 * time.Millisecond} })
-			c.server.Drain()
+			c.server.Stop()
 			c.want("200", "x/release", lease.with(`"unstarted":true`))
 			c.restart()
 			c.wantHeld(false, "after the restart")

@@ -317,7 +317,7 @@ func (l *lease) adopt(held proxy.Lease) {
 // caller must hold l.mu.
 func (l *lease) stepDown() wire.StepDown {
 	request := l.held.StepDown()
-	request.Draining = l.server.isDraining()
+	request.Draining = l.server.isStopFinal()
 	return request
 }
 

@@ -312,9 +312,9 @@ func (l *lease) renew(from auth.Caller, secret string) error {
 	switch {
 	case l.ended != nil:
 		return l.ended
-	case l.server.drainIsOver():
+	case l.server.stopIsOver():
 		return errClosing()
-	case l.server.isDraining():
+	case l.server.isStopFinal():
 		l.extend(l.ttl())
 	default:
 		l.extend(l.terms.TTL)

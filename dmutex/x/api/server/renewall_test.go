@@ -82,7 +82,7 @@ func TestNewsOfOneLeaseEndsTheWaitForAll(t *testing.T) {
 			func(r wire.Renewal) bool { return r.Error != nil && r.Error.Reason == status.ReasonForced }, time.Second,
 		},
 		"a drain": {
-			func(c *cluster, _ []wire.LeaseKey) { c.server.Drain() },
+			func(c *cluster, _ []wire.LeaseKey) { c.server.Stop() },
 			func(r wire.Renewal) bool { return r.Lease != nil && r.Lease.StepDown.Draining }, time.Second,
 		},
 		"the next call": {

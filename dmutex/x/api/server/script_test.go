@@ -74,7 +74,7 @@ func (s *script) play(line string) {
 		"isolate":  func() { s.nodes.Links().Isolate("n01") },
 		"heal":     func() { s.nodes.Links().Heal() },
 		"crash":    s.crashOthers,
-		"drain":    func() { s.server.Drain() },
+		"drain":    func() { s.server.Stop() },
 		"stopping": func() { s.delays.Store("Suspend", time.Second/10); s.background.Go(s.restart) },
 		"restart":  s.restart,
 		"lost":     func() { s.match(line, fmt.Sprint(s.nodes.Node("n01").Status().Lost), want) },

@@ -13,38 +13,38 @@ import (
 )
 
 // An agent stops in one of two ways. It first tries to save its leases for the next agent process,
-// and then exits at once. If that fails for any reason, it drains: it asks the holders to finish,
-// and waits for them. The server of an embedded node always drains, and the node does the waiting.
+// and then exits at once. If that fails for any reason, its stop is final: it asks the holders to
+// finish, and waits for them. The stop of an embedded node's server is always final, and the node does the waiting.
 
-// drainTime is how long a stopping agent continues to renew leases while it waits for their holders
+// stopTime is how long a stopping agent continues to renew leases while it waits for their holders
 // to finish.
-const drainTime = 25 * time.Second
+const stopTime = 25 * time.Second
 
 // stopMode records how a server is stopping.
 type stopMode struct {
-	drain      bool
-	renewUntil time.Duration // The reading of Config.Clock at which a drain stops renewing leases.
+	isFinal    bool
+	renewUntil time.Duration // The reading of Config.Clock at which a final stop ceases renewing leases.
 }
 
 func (s *Server) isClosing() bool { return s.stop.Load() != nil }
 
-func (s *Server) isRestarting() bool { return s.isClosing() && !s.stop.Load().drain }
+func (s *Server) isRestarting() bool { return s.isClosing() && !s.stop.Load().isFinal }
 
-func (s *Server) isDraining() bool { return s.isClosing() && s.stop.Load().drain }
+func (s *Server) isStopFinal() bool { return s.isClosing() && s.stop.Load().isFinal }
 
-func (s *Server) drainIsOver() bool {
-	return s.isDraining() && s.cfg.Clock() >= s.stop.Load().renewUntil
+func (s *Server) stopIsOver() bool {
+	return s.isStopFinal() && s.cfg.Clock() >= s.stop.Load().renewUntil
 }
 
-// Drain makes the server ask the holders to finish, even if its node could save their leases for
+// Stop makes the server ask the holders to finish, even if its node could save their leases for
 // the next agent. Call it before Shutdown if the agent will not be restarted. It does not block.
-func (s *Server) Drain() { s.beginStop(stopMode{drain: true, renewUntil: s.cfg.Clock() + drainTime}) }
+func (s *Server) Stop() { s.beginStop(stopMode{isFinal: true, renewUntil: s.cfg.Clock() + stopTime}) }
 
 // beginStop stops admitting callers and prepares each lease for the restart or the stop. A restart
-// can become a drain, but a drain is final.
+// can become a final stop, but not the reverse.
 func (s *Server) beginStop(mode stopMode) {
 	before := s.stop.Load()
-	if s.isDraining() || !s.stop.CompareAndSwap(before, &mode) {
+	if s.isStopFinal() || !s.stop.CompareAndSwap(before, &mode) {
 		return
 	}
 	if before == nil {
@@ -52,21 +52,21 @@ func (s *Server) beginStop(mode stopMode) {
 		s.cfg.Node.AnnounceStop()
 	}
 	for _, l := range s.leases.close() {
-		l.prepareStop(mode.drain)
+		l.prepareStop(mode.isFinal)
 	}
 }
 
-func (l *lease) prepareStop(drain bool) {
+func (l *lease) prepareStop(isFinal bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	canRetry := !drain && l.wait.retriable
+	canRetry := !isFinal && l.wait.retriable
 	switch {
 	case l.ended != nil:
 	case !l.hold.reported && !canRetry:
 		// Either no agent follows, or this waiter cannot repeat its acquire call there. Its request
 		// would only block other waiters.
 		l.refuse(errClosing())
-	case drain:
+	case isFinal:
 		l.shorten(l.ttl())
 		l.scheduleCheck()
 		l.notify()
@@ -75,7 +75,7 @@ func (l *lease) prepareStop(drain bool) {
 	}
 }
 
-// Shutdown stops the server. If the node cannot save its leases, or Drain was called, Shutdown
+// Shutdown stops the server. If the node cannot save its leases, or Stop was called, Shutdown
 // first waits until all leases have ended. It then calls closeNode and closes all connections.
 //
 // If ctx is done while leases remain, Shutdown does not call closeNode, because that would release
@@ -84,7 +84,7 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	if s.cfg.Node.Suspends() {
 		s.beginStop(stopMode{})
 	} else {
-		s.Drain()
+		s.Stop()
 	}
 	if s.isRestarting() {
 		s.awaitStorageCalls()
@@ -92,12 +92,12 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 			problem.Log(s.cfg.Log.WithError(err), problem.UncleanRestart,
 				"cannot save the leases for the next agent, so this agent waits for their holders to finish")
 			s.cfg.Node.MarkUnclean("it ended its leases because it could not save them")
-			s.Drain()
+			s.Stop()
 		}
 	}
 	var err error
 	responseTime := 100 * time.Millisecond // It is short because running commands are waiting for the next agent.
-	if s.isDraining() {
+	if s.isStopFinal() {
 		responseTime = time.Second
 		select {
 		case <-s.leases.empty:
@@ -125,7 +125,7 @@ func (s *Server) FollowNode(closing, stopped <-chan struct{}) {
 	case <-closing:
 	case <-stopped:
 	}
-	s.beginStop(stopMode{drain: true, renewUntil: math.MaxInt64})
+	s.beginStop(stopMode{isFinal: true, renewUntil: math.MaxInt64})
 	<-stopped
 	s.nodeStopped.Store(true)
 	cancel()

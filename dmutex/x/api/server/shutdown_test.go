@@ -81,7 +81,7 @@ func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
 			waiter := c.waiter(t.Context())
 			watch := inBackground(func() *reply { return c.call(t.Context(), "x/watch", lease.with(`"wait_ms":60000`)) })
 			if withState {
-				c.server.Drain()
+				c.server.Stop()
 			}
 			stopped := inBackground(func() bool { c.stop(); return true })
 			if !(<-watch).StepDown.Draining || (<-waiter).outcome != "503 closed" {
@@ -101,7 +101,7 @@ func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
 func TestDrainNeverReleasesTheLockOfARunningCommand(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		c.supervised()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*drainTime)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*stopTime)
 		defer cancel()
 		if err := c.server.Shutdown(ctx, c.closeNode); err == nil {
 			t.Error("Shutdown succeeded while the command was running")
@@ -142,7 +142,7 @@ func TestNoOtherMemberMayStopDuringADrain(t *testing.T) {
 			if err != nil || view.OKToStop != (want == "") || !strings.Contains(view.WhyNotStop, want) {
 				t.Errorf("got %t, %q and %v, want %q", view.OKToStop, view.WhyNotStop, err, want)
 			}
-			c.server.Drain()
+			c.server.Stop()
 		}
 	})
 }

@@ -143,7 +143,7 @@ func TestCachedRequestsShareAnInspection(t *testing.T) {
 func TestAgentThatRefusesCallersIsCritical(t *testing.T) {
 	for want, refuse := range map[string]func(*Server){
 		"":              func(*Server) {},
-		"shutting down": (*Server).Drain,
+		"shutting down": (*Server).Stop,
 		"limit":         func(s *Server) { s.cfg.MaxLeases = 1 },
 	} {
 		inCluster(t, clusterOptions{members: 1}, func(t *testing.T, c *cluster) {

@@ -205,7 +205,7 @@ func (g *Guard) arm(now time.Duration) []Action {
 }
 
 // needsSupervisor reports whether the supervisor of a suspended job has work to do. An agent that
-// closes a connection may be restarting or draining, or an operator may have forced the unlock.
+// closes a connection may be restarting or stopping, or an operator may have forced the unlock.
 func (g *Guard) needsSupervisor(now time.Duration, events []Event) bool {
 	if g.status.State == Suspended {
 		return now >= g.terms.Limit || contains(events, AgentClosed)
