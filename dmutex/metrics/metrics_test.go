@@ -212,7 +212,7 @@ func (busySource) Snapshot() (proxy.Snapshot, bool) {
 
 		CertificateExpiry: time.Now(), CAExpiry: time.Now(),
 		LongLeases: []node.LongLease{{Lock: "x", Host: "h"}},
-		Jobs:       []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run}},
+		Jobs:       []status.Job{{Name: "x", Runs: []status.JobRun{run}, LastSuccess: run, Pause: status.JobPause{Since: time.Unix(1, 0), Until: time.Unix(2, 0)}}},
 	}, true
 }
 
@@ -444,14 +444,14 @@ func TestJobIsExportedOnEveryNode(t *testing.T) {
 		c.Kill("n01")
 		const scans = "dmutex_messages_total{sent,Value}"
 		var last reading
-		for range 30 { // These scrapes cause three scans, each of which asks the two other members.
+		for range 30 { // These scrapes cause three scans of the records and of the notes, each of which asks the two other members.
 			began := time.Now()
 			if last = read(t, collectors[1]); time.Since(began) > 0 {
 				t.Fatal("a scrape has waited for the network")
 			}
 			time.Sleep(time.Second)
 		}
-		want := map[string]float64{"dmutex_job_last_success_timestamp_seconds{job}": float64(ended.Unix()), "dmutex_values": 1, scans: 6}
+		want := map[string]float64{"dmutex_job_last_success_timestamp_seconds{job}": float64(ended.Unix()), "dmutex_values": 1, scans: 12}
 		maps.Copy(want, map[string]float64{
 			"dmutex_job_ok{job}": 1, "dmutex_job_info{n01,job,succeeded}": 1, "dmutex_job_last_duration_seconds{job}": 5,
 			"dmutex_job_last_start_timestamp_seconds{job}": float64(ended.Unix() - 5),

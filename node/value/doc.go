@@ -80,7 +80,7 @@
 //	V7  Early reads
 //	    - A member that accepts an early proposal (R66) also promises that number as a ballot, unless
 //	      it would refuse a Read of one of the lock's values.
-//	    - Its Grant then carries the lock's records.
+//	    - Its Grant then carries the lock's records of the spaces SpaceUser and SpaceJob.
 //	    - It gives no such promise to a node from which it has more than 256 requests.
 //	    - A writer needs no Read if the members that have promised satisfy R67.
 //	    - Only the first writer of a request may take that ballot.

@@ -15,8 +15,8 @@ type Promise struct {
 }
 
 // PromiseEarly returns the ReadReply for an early proposal that the host has just accepted. The
-// reply has the lock's records of all spaces. The result is nil if the member would refuse a Read
-// of one of them.
+// reply has the lock's records of SpaceUser and SpaceJob. The result is nil if the member would
+// refuse a Read of one of them.
 func (m *Machine) PromiseEarly(lock string, ballot uint64) *Message {
 	reply := &Message{Kind: ReadReply}
 	for space := range spaces {

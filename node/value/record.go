@@ -26,8 +26,12 @@ type Space uint8
 const (
 	SpaceUser Space = iota // The value that a program reads and writes.
 	SpaceJob               // The latest runs of the job that runs under the lock.
-	spaces                 // The number of spaces that this version knows.
+	spaces                 // The number of spaces that an early read covers (V7).
 )
+
+// SpaceJobNote has the pause and the miss of a job, under a lock of their own. An early read does not
+// cover it.
+const SpaceJobNote Space = 2
 
 // Key identifies a value.
 type Key struct {

@@ -64,13 +64,14 @@ func completeLockNames(cmds ...*cobra.Command) {
 	}
 }
 
-// completeJobNames makes the shell complete the argument and the flag --forget of "dmutex jobs".
+// completeJobNames makes the shell complete the argument and the flags of "dmutex jobs".
 func completeJobNames(cmd *cobra.Command) {
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return completeNames(cmd, prefix, jobNames)
 	}
-	// It fails only for an unknown flag or a duplicate.
-	_ = cmd.RegisterFlagCompletionFunc("forget", cmd.ValidArgsFunction)
+	for _, flag := range []string{"forget", "pause", "resume"} {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cmd.ValidArgsFunction) // Only an unknown flag or a duplicate fails.
+	}
 }
 
 // completeNames offers the names that list returns for a prefix. It offers none if the agent does

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,13 +26,13 @@ func jobsText(list wire.JobList, prefix string, now time.Time) string {
 	var notes strings.Builder
 	for i := range list.Jobs {
 		j := &list.Jobs[i]
-		run := j.Latest()
+		run := cmp.Or(j.Miss, j.Latest())
 		schedule, _ := period.Split(j.Period)
 		rows = append(rows, []string{
 			j.Name, string(j.State), cell(run.Host), timeCell(run.Began, time.RFC3339), between(run.Began, now),
 			tookCell(&run), cell(schedule), dueCell(j, now),
 		})
-		if !j.OK() {
+		if !j.OK() || !j.Pause.Since.IsZero() {
 			notes.WriteString(line("%s", jobSummary(j)))
 		}
 		notes.WriteString(hintsOf(j))
@@ -41,24 +43,34 @@ func jobsText(list wire.JobList, prefix string, now time.Time) string {
 // jobText renders one job with its runs.
 func jobText(j *status.Job, now time.Time) string {
 	text := line("%s", jobSummary(j))
-	if len(j.Runs) == 0 {
+	runs := j.Runs
+	if !j.Miss.Began.IsZero() {
+		runs = slices.Concat([]status.JobRun{j.Miss}, runs)
+	}
+	if len(runs) == 0 {
 		return text
 	}
+	if len(j.Runs) > 0 {
+		text += line("period: %s; attempts: %d; due: %s", j.Period, j.Attempts, dueCell(j, now))
+	}
 	rows := [][]string{{"STARTED", "AGO", "HOST", "ATTEMPT", "STATE", "TOOK", "DETAIL"}}
-	for _, run := range j.Runs {
+	for _, run := range runs {
 		rows = append(rows, []string{
 			timeCell(run.Began, time.RFC3339), between(run.Began, now), cell(run.Host), fmt.Sprint(run.Attempt),
 			string(run.State), tookCell(&run), cell(run.Detail),
 		})
 	}
-	return text + line("period: %s; attempts: %d; due: %s", j.Period, j.Attempts, dueCell(j, now)) +
-		hintsOf(j) + "\n" + console.Table(rows)
+	return text + hintsOf(j) + "\n" + console.Table(rows)
 }
 
 // jobSummary describes the state of a job in one sentence.
 func jobSummary(j *status.Job) string {
 	run := j.Latest()
 	switch {
+	case !j.Pause.Since.IsZero():
+		return fmt.Sprint(j.Name, " is ", j.Pause)
+	case !j.Miss.Began.IsZero():
+		return fmt.Sprint(j.Name, " ", j.Miss)
 	case len(j.Runs) == 0:
 		return j.Name + " has an unreadable record: run the same version on all nodes, or forget the job"
 	case j.State == status.JobOverdue:
@@ -82,7 +94,10 @@ func deferredClause(j *status.Job) string {
 // dueCell says when a caller with the period and the attempts of the latest one would run the job.
 func dueCell(j *status.Job, now time.Time) string {
 	switch {
-	case len(j.Runs) == 0, j.Latest().State == status.JobRunning, j.Latest().State == status.JobUnconfirmed:
+	case j.State == status.JobPaused && j.Pause.Until.IsZero():
+		return "when resumed"
+	case len(j.Runs) == 0 && j.Due.IsZero(),
+		j.Latest().State == status.JobRunning, j.Latest().State == status.JobUnconfirmed:
 		return "-"
 	case j.Due.IsZero():
 		return "never"
@@ -93,7 +108,7 @@ func dueCell(j *status.Job, now time.Time) string {
 }
 
 func tookCell(run *status.JobRun) string {
-	if run.State == status.JobUnknown || run.State == "" {
+	if run.State == status.JobUnknown || run.Attempt == 0 {
 		return "-"
 	}
 	return run.Took.String()

@@ -230,12 +230,14 @@ func (m *monitoring) breakStorage() {
 
 	m.cluster.lock("h1", "failing", "--once", "ever", "--", "false").want(1)
 	m.cluster.lock("h1", "missing", "--once", "5s", "--", "true").want(0)
+	m.cluster.lock("h1", "unstarted", "--once", "ever", "--", "/missing/program").want(127)
 	m.cluster.sh("mv h3 moved")
-	m.awaitAlerts("a failed job, a missing run and a moved directory", "DmutexJobFailed failing", "DmutexJobFailed missing", "DmutexStatusWarning")
+	m.awaitAlerts("a failed job, a miss, a missing run and a moved directory", "DmutexJobFailed failing", "DmutexJobFailed unstarted", "DmutexJobFailed missing", "DmutexStatusWarning")
 	m.cluster.lock("h3", "failing", "--once", "ever", "--", "true").want(0)
 	m.cluster.dmutex("h3", "jobs", "--forget", "missing").want(0)
+	m.cluster.dmutex("h3", "jobs", "--pause", "unstarted").want(0)
 	m.cluster.sh("mv moved h3")
-	m.awaitAlerts("a success, a forgotten job and the directory in its place")
+	m.awaitAlerts("a success, a forgotten job, a pause and the directory in its place")
 }
 
 // overload gives h3 more waiting callers than it has file descriptors.

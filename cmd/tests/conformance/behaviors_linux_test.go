@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,6 +73,14 @@ func behaviors() []behavior {
 		"A job can have a longest time, after which it is not retried by default.",
 		[...]string{"`--max-hold`", "`WithMaxHold`", "`max_hold`", "`maxHold`"},
 		map[string]func(*setup){"an overdue job": overdueJob},
+	}, {
+		"A paused job is skipped. With the period `ever`, the call fails.",
+		everywhere("Yes"),
+		map[string]func(*setup){"a paused job": pausedJob},
+	}, {
+		"A drain waits for a running job. A new job has a miss, and waits for the end of the drain.",
+		everywhere("Yes"),
+		map[string]func(*setup){"a job before a drain": jobBeforeDrain, "a job in a drain": jobInDrain},
 	}, {
 		"Any certificate of the CA file is trusted. Without that file, the system's CAs are.",
 		[...]string{"Yes", "Yes", "Yes", "Yes, and those of Node.js."},
@@ -246,6 +255,57 @@ func overdueJob(s *setup) {
 	r.expect("job waits", "started")
 	r.expectFailedRun()
 	r.expectError("job", "attempt")
+}
+
+func pausedJob(s *setup) {
+	r := s.start(1)
+	_, err := r.agents.Client("n1").PauseJob(r.t.Context(), name, 0)
+	r.must(err)
+	r.expectError("job", "paused")
+	r.expect("period monthly", "ok")
+	r.send("job")
+	r.answer()
+	r.expectRuns(0)
+	_, err = r.agents.Client("n1").ResumeJob(r.t.Context(), name)
+	r.must(err)
+	r.expect("job", "ok")
+	r.expectRuns(1)
+}
+
+func (r *trial) drain(lasts time.Duration) (jobs []string) {
+	r.t.Helper()
+	response, err := r.agents.Client("n1").Drain(r.t.Context(), lasts)
+	r.must(err)
+	return response.Jobs
+}
+
+func jobBeforeDrain(s *setup) {
+	r := s.start(1)
+	r.expect("job waits", "started")
+	if jobs := r.drain(time.Hour); !slices.Equal(jobs, []string{name}) {
+		r.t.Errorf("the drain waits for %q", jobs)
+	}
+	r.unlock()
+	r.answer()
+	if jobs := r.drain(time.Hour); jobs != nil {
+		r.t.Errorf("the drain still waits for %q", jobs)
+	}
+}
+
+func jobInDrain(s *setup) {
+	r := s.start(1)
+	r.drain(time.Hour)
+	r.send("job")
+	poll.Until(r.t, patience, "the job has a miss", func() bool {
+		job, _ := r.agents.Client("n1").Job(r.t.Context(), name)
+		return strings.Contains(job.Miss.Detail, "drained")
+	})
+	r.expectRuns(0)
+	r.drain(0)
+	if got := r.answer(); got != "ok" {
+		stall.Timing(r.t).Errorf("the client answers %q, want ok", got)
+	}
+	r.expectRuns(1)
 }
 
 // trusts checks a client's answer with one certificate in its CA file, and one in the system's store.

@@ -45,6 +45,8 @@ func driveCommand(name string) {
 
 func (d *commandDriver) perform(command, argument string) error {
 	switch command {
+	case "period":
+		d.flags = append(d.flags, "--once", argument)
 	case "max-hold":
 		d.flags = append(d.flags, "--max-hold", argument+"s")
 	case "others":

@@ -30,6 +30,7 @@
 //	try NAME          acquires and releases another lock
 //	listen PATH       creates the file when the lease notifies its work of its end
 //	max-hold SECONDS  sets the longest time of later jobs
+//	period PERIOD     sets the period of later jobs, instead of ever
 //	job waits         runs a job that prints "started", and returns without an error when it is asked to stop
 //	job sleeps        runs a job of 3 s that prints "started", and does not use its lease
 //	lead              prints "started", leads until it is asked to step down, and ends in its second term

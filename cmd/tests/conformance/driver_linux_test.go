@@ -4,6 +4,7 @@ package conformance
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ func TestMain(m *testing.M) {
 
 // goDriver is the driver of the Go client.
 type goDriver struct {
+	period       string
 	locks        *dmutex.Locker
 	name         string
 	lease        *dmutex.Lease
@@ -78,6 +80,8 @@ func (d *goDriver) perform(ctx context.Context, command, argument string) (err e
 	switch command {
 	case "ttl":
 		d.ttl = seconds
+	case "period":
+		d.period = argument
 	case "max-hold":
 		d.maxHold = seconds
 	case "chdir":
@@ -85,7 +89,7 @@ func (d *goDriver) perform(ctx context.Context, command, argument string) (err e
 	case "block":
 		time.Sleep(seconds)
 	case "job":
-		return runJob(ctx, d.locks.Mutex(d.name, dmutex.WithTTL(d.ttl), dmutex.WithMaxHold(d.maxHold)), argument)
+		return runJob(ctx, d.locks.Mutex(d.name, dmutex.WithTTL(d.ttl), dmutex.WithMaxHold(d.maxHold)), cmp.Or(d.period, "ever"), argument)
 	case "lead":
 		return leadTwice(ctx, d.locks.Mutex(d.name))
 	case "try":
@@ -144,12 +148,12 @@ func lockOthers(ctx context.Context, locks *dmutex.Locker, count string) (dmutex
 var errSkipped = errors.New("skipped")
 
 // runJob runs a job, and returns any error other than the job's own failure.
-func runJob(ctx context.Context, m *dmutex.Mutex, result string) error {
+func runJob(ctx context.Context, m *dmutex.Mutex, period, result string) error {
 	var failure error
 	if result == "failed" {
 		failure = errors.New("broken")
 	}
-	ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: "ever", RetryDelay: -1}, func(ctx context.Context, _ *dmutex.Lease) error {
+	ran, err := m.DoOnce(ctx, dmutex.Schedule{Period: period, RetryDelay: -1}, func(ctx context.Context, _ *dmutex.Lease) error {
 		switch result {
 		case "waits":
 			fmt.Println("started")

@@ -243,6 +243,11 @@ func storageRouteRows() []row {
 			o.poll(400, "POST finish", wire.ResultOf(nil, time.Now()), under(lease, 3)...)
 			o.release(lease)
 		}},
+		{"POST pause, POST resume, POST /v1/drain", "a pause and its end, and the end of a drain", func(o *op) {
+			o.poll(200, "POST pause", nil)
+			o.poll(200, "POST resume", nil)
+			o.poll(200, "POST /v1/drain", wire.DrainRequest{ForMS: new(int64)})
+		}},
 	}
 }
 

@@ -239,9 +239,16 @@ func scrapeScenarios() []alertScenario {
 
 func workScenarios() []alertScenario {
 	const jobOK, absent = `dmutex_job_ok{lock="nightly"}`, "100 stale stale stale stale stale 100"
+	const pauseStart = `dmutex_job_pause_start_timestamp_seconds{lock="nightly"}`
 	return []alertScenario{
 		{"full store", func(s series) { s.set("abcd", "dmutex_values_writable{}", outage) }, during("DmutexValuesNotWritable")},
 		{"failed job", func(s series) { s.set("abcd", jobOK, outage) }, during(jobFailed)},
+		{"pause for a day", func(s series) { s.set("abcd", pauseStart, "-86100") }, map[int][]string{5: nil, 12: {`DmutexJobPaused lock="nightly"`}}},
+		{"long pause with an end", func(s series) {
+			s.set("abcd", pauseStart, "-100000")
+			s.set("abcd", `dmutex_job_pause_end_timestamp_seconds{lock="nightly"}`, "100000")
+		}, nil},
+		{"drained agent", func(s series) { s.set("a", `dmutex_warnings{code="drained"}`, "1") }, nil},
 		{"job that keeps failing", func(s series) {
 			s.set("abcd", jobOK, "1 0 1 0 1 0 1")
 			s.set("abcd", `dmutex_job_info{lock="nightly",state="running"}`, "stale stale 1 stale 1 stale 1")

@@ -29,6 +29,7 @@ func pinnedFunctions() map[string]string {
 		"cmd/internal/supervise/runner Processes.Namespace": identities,
 		"cmd/internal/supervise/runner Reserve":             local,
 		"dmutex/internal/local checkpointID":                pinned,
+		"dmutex/internal/job NoteLock":                      "TestNoteLockIsPinned",
 		"dmutex/internal/job callKeyOf":                     pinned,
 		"dmutex/internal/statedir CheckLog":                 local,
 		"dmutex/internal/statedir CheckOriginal":            copies,

@@ -93,6 +93,7 @@ func (sim *simulation) run() {
 	sim.checkStatus(true)
 	sim.checkAllMayStop()
 	sim.checkValues()
+	sim.drainWithoutFaults()
 	sim.retryWithoutFaults()
 	sim.succeedWithoutFaults()
 	sim.endAttemptsWithoutFaults()

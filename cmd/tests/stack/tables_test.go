@@ -119,7 +119,7 @@ func unreachedBounds() map[string]string {
 			node.MaxDiskError node.MaxListedLeases node.MaxReportLocks node.maxValidates value.MaxData value.maxListed
 			node.MaxReportProblems problem.maxNames mtls.maxChain mtls.maxCluster mtls.maxCommonName mtls.maxFile mtls.maxText
 			transport.MaxFrame transport.maxIdleBuffer transport.maxLen wire.MaxUnused wire.MaxSchedulerZones
-			wire.MaxRenewed job.maxDeferred`,
+			wire.MaxRenewed job.maxDeferred job.maxNoteHead`,
 		"Only settings and restarts of members add entries.": `quorum.MaxMembers proxy.MaxMembers
 			membership.maxContacts node.maxPrevious transport.maxHosts mtls.maxRoots mtls.maxSecrets access.MaxTokens
 			client.maxAgents client.maxTokens client.maxVerified`,

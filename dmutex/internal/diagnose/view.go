@@ -21,6 +21,8 @@ type View struct {
 	InitAdvice string
 	// Congested is set if load, and not a failure, explains late replies of the members.
 	Congested bool
+	// IsDrained is set while the node starts no job.
+	IsDrained bool
 	// Outage is how long ago a view has last shown a quorum, or the first view was taken.
 	Outage time.Duration
 

@@ -9,7 +9,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
-	"github.com/treequorum/dmutex/dmutex/x/wallclock"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/lab/pins"
 )
@@ -56,7 +55,7 @@ func failedRun(t *testing.T, lease ident.Lease) *status.Value {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, value, err := d.Decide(status.Value{}, lease, "host", Cluster{Clocks: wallclock.At(began)})
+	_, value, err := d.Decide(status.Value{}, lease, "host", unpausedAt(began))
 	if err != nil {
 		t.Fatal(err)
 	}

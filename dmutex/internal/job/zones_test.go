@@ -28,8 +28,8 @@ func (h *history) call(t *testing.T, text string, at time.Time, schedulerZones .
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.lease, d.host, d.members, d.isShortOfRoom = at.String(), "h", wallclock.At(at), h.isShortOfRoom
-	response, next, err := d.decide(h.stored)
+	d.lease, d.host, d.members, d.cluster.IsShortOfRoom = at.String(), "h", wallclock.At(at), h.isShortOfRoom
+	response, next, err := d.decideUnpaused(h.stored)
 	if next != nil {
 		h.stored = *next
 	}

@@ -540,6 +540,8 @@ const (
 	WritesFail = "writes_fail"
 	// The node waits for its holders to finish. Use another agent.
 	Stopping = "stopping"
+	// `dmutex drain` keeps the agent from starting jobs. That ends by itself, or with `dmutex drain --for 0`.
+	Drained = "drained"
 	// The node admits no further caller. Use another agent, or see
 	// docs/understanding/LIMITS.md#overload.
 	CallsFull = "calls_full"
@@ -558,6 +560,11 @@ func consequences() []Kind {
 		Code:  WritesFail,
 		Class: Outage,
 		Text:  "$fact",
+	}, {
+		Code:     Drained,
+		Text:     "$self is drained, so it starts no job",
+		Advice:   `to end that early, run "dmutex drain --for 0" on $self`,
+		Resolved: "this node starts jobs again",
 	}, {
 		Code:  Stopping,
 		Class: Refusal,
@@ -684,6 +691,8 @@ const (
 	// The callers of a job disagree on the time, the time zone or the period. Synchronize their
 	// clocks, and give them one period with a zone.
 	JobTime = "job_time"
+	// A job could not start, and `dmutex jobs` may not show that. The message names the cause.
+	MissUnrecorded = "miss_unrecorded"
 	// Too many leases began or ended for the log of holders, which is therefore incomplete. Locks
 	// are not affected.
 	HoldersOmitted = "holders_omitted"

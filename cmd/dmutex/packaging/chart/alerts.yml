@@ -110,8 +110,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The job {{ $labels.lock }} has failed, or has not run for a whole period.
+            The job {{ $labels.lock }} has failed, could not start, or has not run for a whole period.
           runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexjobfailed
+
+      - alert: DmutexJobPaused
+        expr: |
+          time() - max by (cluster, namespace, job, lock) (
+            (dmutex_job_pause_start_timestamp_seconds unless dmutex_job_pause_end_timestamp_seconds)
+            and on (cluster, namespace, job, instance) dmutex:observer
+          ) > 86400
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The job {{ $labels.lock }} has been paused for over a day, and its pause has no end.
+          runbook_url: https://github.com/treequorum/dmutex/blob/main/docs/operating/ALERTS.md#dmutexjobpaused
 
       # The observers that name all holders. A client names none, and a member names at most 1,000.
       - record: dmutex:holder_observer
@@ -235,7 +248,7 @@ groups:
           max by (cluster, namespace, job, code) (
             dmutex_warnings{
               code!~"member_down|no_quorum|no_cluster|unreachable|config_mismatch|writes_fail",
-              code!~"certificate_expires|api_certificate_expires|no_directories|overloaded"
+              code!~"certificate_expires|api_certificate_expires|no_directories|overloaded|drained"
             }
             unless (
               dmutex_warnings{code=~"disk_failing|behind|stuck|startup_overdue|addresses_unsaved"}

@@ -48,17 +48,17 @@ func run(ctx context.Context, opts *options, files stdio) error {
 	began := time.Now()
 	_ = os.Unsetenv(agent.SecretVariable) // No child may inherit it. Only an invalid name would fail.
 	notifies := systemd.Expected() && systemd.IsMainProcess()
+	opts.job.Asked = began
 	err := runner.ReserveForLocks(len(opts.names), countTrue(notifies, opts.health.enabled()))
 	if err != nil {
-		return &exit.Error{Status: exit.CannotRun, Err: err}
+		return opts.reportMiss(ctx, &exit.Error{Status: exit.CannotRun, Err: err})
 	}
 	r := &invocation{opts: opts, files: files, attended: isAttended(files), asked: began, ttl: opts.ttl}
 	if opts.isJob() { // After a reboot, the agent may listen a few seconds later than the job starts.
 		r.waitReport.lastContact = r.asked
-		opts.job.Asked = r.asked
 	}
 	if err := r.prepareWork(); err != nil {
-		return err
+		return opts.reportMiss(ctx, err)
 	}
 	runner.SurviveBrokenPipes()
 	r.messages = console.NewAsyncWriter(files.err)

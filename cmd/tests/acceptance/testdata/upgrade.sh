@@ -126,6 +126,9 @@ start_callers new h2
 start_libraries new
 expect_undisturbed
 use_release upgraded
+says 'is paused' as_user h1 dmutex jobs --pause paused
+says 'not found' as_user h1 sh -c 'dmutex lock missed --once "daily Asia/Tokyo" -- missing; [ $? = 127 ]'
+says 'missed was not started' on h2 dmutex jobs
 
 echo '== the rollback'
 roll /run/release/dmutex
@@ -133,6 +136,9 @@ expect_undisturbed
 use_release rolled-back
 says ran as_user h1 /run/current lock late --once daily -- echo ran
 is saved on h3 dmutex value upgraded
+is '' on h3 sh -c '{ dmutex jobs; dmutex values; } | sed -En "/paused|missed/p"'
+for job in paused missed; do is ran as_user h2 dmutex lock $job --once 'daily America/New_York' --attempts 1 -- echo ran; done
+says 'upgrade it' on h1 sh -c '/run/current drain; [ $? = 64 ]'
 
 echo '== all callers finish'
 for host in "${hosts[@]}"; do on "$host" touch 'done'; done

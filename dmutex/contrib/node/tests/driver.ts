@@ -10,6 +10,7 @@ const interrupt = new AbortController();
 const { signal } = interrupt;
 process.on("SIGINT", () => interrupt.abort({ code: "canceled" }));
 
+let period = "ever";
 let ttl: number | undefined;
 let maxHold: number | undefined;
 let lease: Lease;
@@ -34,6 +35,7 @@ const commands: Record<string, (argument: string) => unknown> = {
   release: () => lease.release(),
   others: async (n) => (others = await Promise.all(Array.from({ length: Number(n) }, (_, i) => acquire(`${i + 1}`)))),
   "check-others": () => others.forEach((other) => other.check()),
+  period: (text) => (period = text),
   "max-hold": (seconds) => (maxHold = Number(seconds) * 1000),
   chdir: () => process.chdir("/"),
   block: (seconds) => block(Number(seconds) * 1000),
@@ -48,7 +50,7 @@ const commands: Record<string, (argument: string) => unknown> = {
   async job(result) {
     const failure = new Error("broken");
     const works = { failed: () => Promise.reject(failure), waits, sleeps: () => (console.log("started"), sleep(3000)) };
-    const run = once(name, "ever", { ttl, maxHold, signal, retryDelay: 0 }, works[result] ?? (() => {}));
+    const run = once(name, period, { ttl, maxHold, signal, retryDelay: 0 }, works[result] ?? (() => {}));
     if (!(await run.catch((error) => error === failure || Promise.reject(error)))) throw { code: "skipped" };
   },
   lead() {

@@ -15,6 +15,7 @@ import dmutex
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits SIG_IGN.
 ttl = max_hold = None
+period = "ever"
 lock = dmutex.lock(sys.argv[1])
 others: list[dmutex.Lease] = []
 
@@ -63,13 +64,13 @@ def run_job(result: str) -> str:
     jobs: dict[str, Callable[[dmutex.Lease], object]] = {"failed": lambda _: 1 / 0, "waits": waits, "sleeps": sleeps}
     job = jobs.get(result, id)
     with contextlib.suppress(ZeroDivisionError):
-        if not dmutex.once(sys.argv[1], "ever", job, ttl=ttl, max_hold=max_hold, retry_delay=0):
+        if not dmutex.once(sys.argv[1], period, job, ttl=ttl, max_hold=max_hold, retry_delay=0):
             return "skipped"
     return "ok"
 
 
 def perform(command: str, argument: str) -> str:
-    global lock, ttl, max_hold
+    global lock, ttl, max_hold, period
     if command == "order":
         return asyncio.run(call_in_order())
     if command == "job":
@@ -89,6 +90,8 @@ def perform(command: str, argument: str) -> str:
         lock = dmutex.lock(sys.argv[1], ttl=ttl)
     elif command == "max-hold":
         max_hold = float(argument)
+    elif command == "period":
+        period = argument
     elif command == "chdir":
         os.chdir("/")
     elif command == "block":

@@ -98,3 +98,19 @@ func (l *Lease) ForgetJob(ctx context.Context) error {
 		return send() // The request has arrived twice, and the response to the first copy is lost.
 	})
 }
+
+// PauseJob makes all callers skip a job, for a time or, if that is zero, until [Client.ResumeJob]. It returns the
+// job, which has no runs if its name is unknown. It blocks and fails like [Client.Status].
+func (c *Client) PauseJob(ctx context.Context, name string, lasts time.Duration) (status.Job, error) {
+	return call[status.Job](ctx, c, lockPath(name)+"/pause", wire.PauseRequest{ForMS: ceilMS(lasts)})
+}
+
+// ResumeJob ends the pause of a job, if it has one. Otherwise it is like [Client.PauseJob].
+func (c *Client) ResumeJob(ctx context.Context, name string) (status.Job, error) {
+	return call[status.Job](ctx, c, lockPath(name)+"/resume", struct{}{})
+}
+
+// Drain makes one call of POST /v1/drain. It blocks and fails like [Client.Status].
+func (c *Client) Drain(ctx context.Context, lasts time.Duration) (wire.DrainResponse, error) {
+	return call[wire.DrainResponse](ctx, c, "/v1/drain", wire.DrainRequest{ForMS: new(ceilMS(lasts))})
+}

@@ -114,6 +114,13 @@ type Target interface {
 	// provisional until a member has answered.
 	LeaseTTL() time.Duration
 
+	// PauseJob makes all callers skip a job, for a time or, if that is zero, until ResumeJob. Both return the
+	// job once every later holder of its lock obeys them. Their errors are those of dmutex.Mutex.Update.
+	PauseJob(ctx context.Context, name string, lasts time.Duration) (status.Job, error)
+	ResumeJob(ctx context.Context, name string) (status.Job, error)
+	// Drain makes the node start no job for a time, and does not block. While jobs are running, that time is
+	// 15 seconds instead. Only zero shortens an earlier drain, and ends it.
+	Drain(lasts time.Duration) wire.DrainResponse
 	// AnnounceStop reports to the nodes that inspect this one that it will stop soon, so that they do
 	// not count on it when they decide whether they may stop too. The node keeps working.
 	AnnounceStop()
@@ -297,7 +304,10 @@ type Lease interface {
 	// dmutex.ErrInvalid if there is no such attempt.
 	FinishJob(ctx context.Context, result wire.FinishRequest) error
 
-	// ForgetJob deletes the record of the job. Its errors are those of dmutex.Lease.Update.
+	// RunsJob reports whether a drain waits for the lease. SetRunsJob restores that after [Target.Claim].
+	RunsJob() bool
+	SetRunsJob(runs bool)
+	// ForgetJob deletes the record and the miss of the job. Its errors are those of dmutex.Lease.Update.
 	ForgetJob(ctx context.Context) error
 }
 

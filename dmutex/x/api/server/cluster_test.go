@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -67,6 +68,7 @@ type cluster struct {
 
 	spec      specPart
 	processes *fakeProcesses
+	sockets   string       // The directory for the files of the drains.
 	stalled   atomic.Int64 // Nanoseconds that are added to the clock of the servers.
 	promises  sync.Map     // The secrets of each *reply that has promised the lock.
 	delays    sync.Map     // The delay of each slow method of the node, by its name.
@@ -91,6 +93,7 @@ func inCluster(t *testing.T, opts clusterOptions, f func(t *testing.T, c *cluste
 			agents:    map[string]*testAgent{},
 			spec:      readSpec(t),
 			processes: newFakeProcesses(),
+			sockets:   t.TempDir(),
 		}
 		defer time.AfterFunc(200*c.ttl, func() { panic(t.Name() + " waits forever") }).Stop()
 		hosts := agentHosts()[:max(1, opts.agents)]
@@ -143,6 +146,7 @@ func (c *cluster) serve(host string) {
 		AnyHost:   c.anyHost,
 		BootID:    testBoot,
 		Processes: c.processes,
+		DrainFile: filepath.Join(c.sockets, host),
 	})
 	c.agents[host] = a
 	if host == "n01" {

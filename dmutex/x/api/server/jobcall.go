@@ -3,11 +3,16 @@ package server
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/job"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/dmutex/x/logging"
+	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/transport/x/async"
 )
 
@@ -80,7 +85,19 @@ func (l *lease) beginJob(ctx context.Context, held proxy.Lease, r wire.BeginRequ
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.wait.job.warning = response.Warning
+	if response.Obstacle == job.Drained && !response.IsHeadStart && l.terms.Remote { // It may know another agent.
+		return wire.BeginResponse{}, problem.New(problem.Drained, "").Err(status.CodeClosed)
+	}
 	return response, err
+}
+
+// logIfJobGivesUp logs a job that has no verdict. Without the lock, its caller cannot record a miss. The caller
+// must hold l.mu.
+func (l *lease) logIfJobGivesUp(err error) {
+	verdicts := []status.Code{status.CodeSkipped, status.CodeNoAttemptsLeft, status.CodeClosed}
+	if l.wait.job != nil && !slices.Contains(verdicts, l.ended.Code) {
+		l.server.cfg.Log.WithField(logging.LockKey, l.name).WithError(err).Info("a caller of the job has given up")
+	}
 }
 
 // awaitCaller blocks until a recent call is open, so that no attempt is spent on a caller that has left or

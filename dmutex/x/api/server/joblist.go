@@ -61,7 +61,7 @@ func urgency(j *status.Job) int {
 func removeDetails(jobs []status.Job) {
 	for i := range jobs {
 		job := &jobs[i]
-		job.LastSuccess.Detail = ""
+		job.LastSuccess.Detail, job.Miss.Detail = "", ""
 		job.Runs = slices.Clone(job.Runs) // The copy of the list shares them.
 		for k := range job.Runs {
 			job.Runs[k].Detail = ""

@@ -97,6 +97,8 @@ type terms struct {
 	Polls bool `json:"polls,omitempty"`
 	// Job is true if the acquire call has named a job.
 	Job bool `json:"job,omitempty"`
+	// RunsJob is proxy.Lease.RunsJob. It also applies to a job of a begin call.
+	RunsJob bool `json:"runs_job,omitempty"`
 	// SameClock is true if the caller reads the same clock as the agent.
 	SameClock bool `json:"shared_clock,omitempty"`
 	// Remote is true if the caller runs on another host.
@@ -270,6 +272,7 @@ func (l *lease) onResult(held proxy.Lease, err error) {
 	switch {
 	case err != nil:
 		l.end(ErrorOf(err))
+		l.logIfJobGivesUp(err)
 	case l.ended != nil:
 		_ = held.End(proxy.Ending{Unstarted: true}) // The caller has given up, and was never told of the lease.
 	default:

@@ -152,7 +152,8 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"JobRequest": &wire.JobRequest{}, "RenewAllRequest": &wire.RenewAllRequest{}, "LeaseKey": &wire.LeaseKey{},
 		"Renewals": &wire.RenewAllResponse{}, "Renewal": &wire.Renewal{},
 		"ValueList": &wire.ValueList{}, "ValueInfo": &status.ValueInfo{}, "Job": &status.Job{}, "JobRun": &status.JobRun{},
-		"StepDown": &wire.StepDown{},
+		"StepDown": &wire.StepDown{}, "JobPause": &status.JobPause{}, "PauseRequest": &wire.PauseRequest{},
+		"DrainRequest": &wire.DrainRequest{}, "DrainResponse": &wire.DrainResponse{},
 	} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -79,6 +80,8 @@ type Config struct {
 	// AnyHost accepts any Host header, because other machines may use their own names for the agent.
 	// It applies only while a token is set, because web pages do not have the token.
 	AnyHost bool
+	// DrainFile keeps the end of a drain for the next agent, with the BootID. It may be empty.
+	DrainFile string
 	// MaxLeases limits the callers that hold a lock or wait for one. The default is MaxLeases.
 	MaxLeases int
 	// MaxConns returns the limit on open connections. The default is the API's share of the limit of
@@ -100,6 +103,7 @@ type Server struct {
 	jobs         jobCopies
 	liveness     liveness
 	socketIsLost atomic.Bool
+	drainMu      sync.Mutex // It orders the writes of Config.DrainFile.
 
 	exitMonitors atomic.Int64 // The number of leases that wait for the exit of a process.
 
@@ -125,6 +129,7 @@ func New(cfg Config) *Server {
 	s.SetTokens(cfg.Tokens...)
 	s.http = newLimitedServer(s.Handler(), func() int { return s.limits().conns }, cfg.Certificate, &s.cfg)
 	s.http.limiter.api = s
+	s.restoreDrain() // A running job would shorten the drain.
 	s.restoreLeases()
 	return s
 }

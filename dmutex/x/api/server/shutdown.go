@@ -167,6 +167,7 @@ func (l *lease) saveIfStopping() {
 		l.terms.InitStart = l.server.cfg.Processes.StartTime(1)
 	}
 	l.terms.APIToken = l.server.tokens.Save(l.token.caller)
+	l.terms.RunsJob = l.held.RunsJob()
 	note, _ := json.Marshal(l.terms) // Plain fields cannot fail to encode.
 	l.held.SetNote(note)
 }
@@ -184,6 +185,7 @@ func (s *Server) restoreLeases() {
 		if err != nil {
 			continue // The lease has expired.
 		}
+		held.SetRunsJob(t.Job || t.RunsJob)
 		l := s.newLease(saved.Lock, saved.Ticket, t)
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
 			l.terms.Caller = wire.Process{} // This agent runs in another PID namespace.

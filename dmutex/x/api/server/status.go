@@ -121,6 +121,9 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool {
 		return !selects(ctx, query, l.Name)
 	})
+	cluster.RunningJobs, _ = truncate(slices.DeleteFunc(slices.Clone(cluster.RunningJobs), func(name string) bool {
+		return !selects(ctx, query, name)
+	}), DefaultLimit)
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
 	return cluster, err
 }

@@ -48,6 +48,9 @@ type JobRequest struct {
 	// not send it again once it has started the job. An attempt that was recorded under the ID passes to
 	// the caller's next lease.
 	ID string `json:"id,omitempty"`
+	// CannotRun says why this caller cannot start the job. The call then makes no attempt. If the job is due
+	// and its period has no attempt, the first 80 bytes become the job's miss.
+	CannotRun string `json:"cannot_run,omitempty"`
 	// Asked is when the run was requested, before it waited for the lock.
 	Asked time.Time `json:"asked"`
 	// Now is when the caller sent this request.
@@ -121,6 +124,8 @@ type BeginResponse struct {
 	// Last is the run because of which the caller skips the job, or is deferred. It is zero if Run is
 	// set.
 	Last status.JobRun `json:"last,omitzero"`
+	// Obstacle says why the caller must not start a job that is due. It replaces Last.
+	Obstacle string `json:"obstacle,omitempty"`
 	// Deferral is set if the next attempt must wait. The caller releases the lock, waits for Delay,
 	// acquires the lock again, and repeats its request with this Deferral.
 	Deferral string `json:"deferral,omitempty"`
@@ -142,6 +147,8 @@ type BeginResponse struct {
 // began on h1 ...".
 func (r *BeginResponse) Reason() string {
 	switch {
+	case r.Obstacle != "":
+		return "not started: " + r.Obstacle
 	case r.Deferral == "":
 		return fmt.Sprint("skipped, because an earlier run ", r.Last)
 	case r.IsHeadStart:
@@ -184,4 +191,29 @@ func ResultOf(failure error, now time.Time) FinishRequest {
 	}
 	_, final := errors.AsType[FinalError](failure)
 	return FinishRequest{State: status.JobFailed, Detail: fmt.Sprintf("%.80s", failure.Error()), Final: final, Now: now}
+}
+
+// MaxPause limits [PauseRequest.ForMS].
+const MaxPause = 3650 * 24 * time.Hour
+
+// PauseRequest is the body of POST /v1/locks/{name}/pause. The response is a [status.Job].
+type PauseRequest struct {
+	// ForMS is how long the pause lasts. If it is zero, the pause lasts until the job is resumed.
+	ForMS int64 `json:"for_ms,omitempty"`
+}
+
+// DrainRequest is the body of POST /v1/drain. Repeat the call until the response lists no jobs.
+type DrainRequest struct {
+	// ForMS is how long the agent starts no job once none runs, at most a day. Zero ends the drain.
+	ForMS *int64 `json:"for_ms"`
+}
+
+// DrainResponse is the response to POST /v1/drain. Its lists are sorted.
+type DrainResponse struct {
+	// Jobs are the jobs that run through the agent.
+	Jobs []string `json:"jobs,omitempty"`
+	// Others are the locks of its other leases.
+	Others []string `json:"others,omitempty"`
+	// Left is the time until the drain ends.
+	Left status.Duration `json:"left_ms"`
 }

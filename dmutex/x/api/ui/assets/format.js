@@ -184,8 +184,11 @@ export function count(n, one, many) {
   return n === 1 ? `1 ${one}` : `${n} ${many ?? one + "s"}`;
 }
 
-// attemptText describes the latest run of a job, unless it is a first attempt that has not failed.
+// attemptText describes the pause, the miss or the latest run of a job, unless that is a first attempt that has not failed.
 export function attemptText(job) {
+  const minute = (time) => time.slice(0, 16).replace("T", " ") + " UTC";
+  if (job.pause) return `paused since ${minute(job.pause.since)}, until ${job.pause.until ? minute(job.pause.until) : "it is resumed"}`;
+  if (job.miss) return "not started" + (job.miss.detail ? `: ${job.miss.detail}` : "");
   const run = job.runs?.[0];
   if (!run) return "unreadable record";
   const ordinary = run.attempt === 1 && ["running", "unconfirmed", "succeeded"].includes(run.state);

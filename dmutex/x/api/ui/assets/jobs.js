@@ -9,7 +9,7 @@ const MAX_RUNS = 8; // the number of earlier runs in the record of a job
 
 /**
  * @typedef {{ host: string, state: string, began: string, took_ms: number, attempt: number, detail?: string }} Run
- * @typedef {{ name: string, state: string, due?: string, runs?: Run[] }} Job
+ * @typedef {{ name: string, state: string, due?: string, runs?: Run[], miss?: Run, pause?: { since: string, until?: string } }} Job
  * @typedef {{ jobs: Job[], omitted?: number, attention?: string, incomplete?: boolean }} JobList
  */
 
@@ -124,16 +124,16 @@ export class Jobs {
    */
   #showRow(row, job) {
     const [, state, host, began, took, due] = row.cells;
-    const run = job.runs?.[0]; // An unreadable record has no runs.
+    const run = job.miss ?? job.runs?.[0]; // An unreadable record and a new job have no runs.
     setText(state.children[0], job.state);
-    state.children[0].className = isOpen(job) || job.state === "succeeded" ? "" : "bad";
+    state.children[0].className = isOpen(job) || ["succeeded", "paused"].includes(job.state) ? "" : "bad";
     setText(state.children[1], printable(attemptText(job)));
     setText(host, run ? printable(run.host) : "-");
     if (run) this.#clocks.set(began, this.#feed.ageOf(run.began), ago);
     else this.#clocks.setPlain(began, "-");
-    setText(took, run && run.state !== "unknown" ? duration(run.took_ms) : "-");
+    setText(took, run?.attempt && run.state !== "unknown" ? duration(run.took_ms) : "-");
     if (job.due) this.#clocks.set(due, this.#feed.ageOf(job.due), dueText);
-    else this.#clocks.setPlain(due, !run || isOpen(run) ? "-" : "never");
+    else this.#clocks.setPlain(due, !run || isOpen(run) || job.pause ? "-" : "never");
   }
 }
 
