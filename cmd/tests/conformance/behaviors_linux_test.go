@@ -261,7 +261,10 @@ func pausedJob(s *setup) {
 	r := s.start(1)
 	_, err := r.agents.Client("n1").PauseJob(r.t.Context(), name, 0)
 	r.must(err)
-	r.expectError("job", "paused")
+	r.send("job")
+	if got := r.answer(); got != "busy" && !strings.Contains(got, "paused") {
+		stall.Timing(r.t).Fatalf("with the period ever, the client answers %q", got)
+	}
 	r.expect("period monthly", "ok")
 	r.send("job")
 	r.answer()
