@@ -32,7 +32,8 @@ func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 		return false
 	}
 	key := value.Key{Space: space, Lock: c.local.name}
-	if ballot, promises := v.n.requester.tokens.takePromises(c.local.req); promises != nil && space != value.SpaceJobNote {
+	ballot, promises := v.n.requester.tokens.takePromises(c.local.req)
+	if promises != nil && space != value.SpaceJobNote {
 		v.n.env.valueMachine.ReadEarly(uint64(call), key, ballot, promises)
 	} else {
 		v.n.env.valueMachine.Read(uint64(call), key)

@@ -48,8 +48,10 @@ func newDrainCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.DurationVar(&o.lasts, "for", 10*time.Minute, "stay drained for this `TIME` after the last job; 0 ends the drain")
-	flags.BoolVar(&o.okToStop, "ok-to-stop", false, "drain only while locks and values stay available without this agent")
+	flags.DurationVar(&o.lasts, "for", 10*time.Minute,
+		"stay drained for this `TIME` after the last job; 0 ends the drain")
+	flags.BoolVar(&o.okToStop, "ok-to-stop", false,
+		"drain only while locks and values stay available without this agent")
 	flags.DurationVar(&o.wait, "wait", time.Hour, "give up after this `TIME`")
 	o.agent.Define(flags, streams.Host)
 	return cmd

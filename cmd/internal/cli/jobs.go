@@ -44,7 +44,8 @@ func newJobsCommand(streams Streams) *cobra.Command {
 	resume := flags.StringArray("resume", nil, "end the pause of job `NAME`; repeat it for more jobs")
 	option.Group(flags, "Pausing a job", "pause", "for", "resume")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		actions := slices.DeleteFunc([]string{"forget", "pause", "resume"}, func(f string) bool { return !flags.Changed(f) })
+		isOmitted := func(flag string) bool { return !flags.Changed(flag) }
+		actions := slices.DeleteFunc([]string{"forget", "pause", "resume"}, isOmitted)
 		switch {
 		case lasts != 0 && !flags.Changed("pause"):
 			return exit.Usagef("--for needs --pause")
@@ -55,9 +56,11 @@ func newJobsCommand(streams Streams) *cobra.Command {
 		case len(args) > 0 || q.json || q.watch:
 			return exit.Usagef("--%s takes one NAME, and excludes --json and --watch", actions[0])
 		case actions[0] != "forget":
-			return switchJobs(cmd.Context(), q, slices.Concat(*pause, *resume), actions[0] == "pause", time.Duration(lasts))
+			names := slices.Concat(*pause, *resume)
+			return switchJobs(cmd.Context(), q, names, actions[0] == "pause", time.Duration(lasts))
 		}
-		if err := cmp.Or(option.CheckName("job name", *forget, 1, dmutex.MaxNameBytes), q.agent.Complete()); err != nil {
+		err := cmp.Or(option.CheckName("job name", *forget, 1, dmutex.MaxNameBytes), q.agent.Complete())
+		if err != nil {
 			return err
 		}
 		return forgetJob(cmd.Context(), q.agent.Client(), *forget, time.Duration(*wait), streams.Out)

@@ -109,7 +109,9 @@ func (n *Node) changeNote(ctx context.Context, name, why string, change func(*jo
 
 // PauseJob implements proxy.Target.
 func (n *Node) PauseJob(ctx context.Context, name string, lasts time.Duration) (status.Job, error) {
-	return n.switchJob(ctx, name, "pausing the job", func(note *job.Note, j *status.Job) { note.Pause(j, n.Now(), lasts) })
+	return n.switchJob(ctx, name, "pausing the job", func(note *job.Note, j *status.Job) {
+		note.Pause(j, n.Now(), lasts)
+	})
 }
 
 // ResumeJob implements proxy.Target.

@@ -91,7 +91,7 @@ func (progs *TLSPrograms) Run(cfg dmutex.Config) *dmutex.Node {
 func (progs *TLSPrograms) RunMembers(credentials func(name string) dmutex.Credentials) {
 	for _, p := range progs.Peers {
 		n := progs.Run(dmutex.Config{Credentials: credentials(p.Name), Listener: progs.Listen(p.Addr)})
-		_, _ = progs.Hosts.Start(p.Name, func(hidden.Inputs) (*dmutex.Node, error) { return n, nil }) // It runs already.
+		_, _ = progs.Hosts.Start(p.Name, func(hidden.Inputs) (*dmutex.Node, error) { return n, nil }) // It runs.
 	}
 	time.Sleep(ProgramsStart)
 	progs.TakeWarnings()

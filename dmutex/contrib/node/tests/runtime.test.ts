@@ -125,8 +125,9 @@ test("a job that waits for its retry delays no other call", async () => {
 });
 
 test("the record of a stopped job names the request, and not the error that it has caused", async () => {
-  const work = ({ signal }) => Promise.all([agent.command("unlock", "--wait", "0", "halted"), sleep(60_000, null, { signal })]);
-  await assert.rejects(once("halted", "ever", work), { name: "AbortError" });
+  const run = once("halted", "ever", ({ signal }) =>
+    Promise.all([agent.command("unlock", "--wait", "0", "halted"), sleep(60_000, null, { signal })]));
+  await assert.rejects(run, { name: "AbortError" });
   assert.match((await agent.command("jobs", "halted").catch((error) => error)).stdout, /asked to stop/);
 });
 

@@ -76,5 +76,7 @@ def test_a_default_label_has_none_of_the_arguments(tmp_path):
 
 def test_a_job_can_have_a_label(name):
     labels = []
-    assert dmutex.once(name, "ever", lambda _: labels.append(next(h for h in dmutex.watch(name) if h)[0].label), label="x")
+    holders = (h for h in dmutex.watch(name) if h)
+    assert dmutex.once(name, "ever", lambda _: labels.append(next(holders)[0].label), label="x")
+    holders.close()
     assert labels == ["x"]

@@ -15,7 +15,8 @@ import (
 
 func validatePause(r *wire.PauseRequest) error {
 	if limit := wire.MaxPause.Milliseconds(); r.ForMS < 0 || r.ForMS > limit {
-		return badRequest("for_ms is %d: use 1 to %d milliseconds, or omit it for a pause without an end", r.ForMS, limit)
+		return badRequest("for_ms is %d: use 1 to %d milliseconds, or omit it for a pause without an end",
+			r.ForMS, limit)
 	}
 	return nil
 }

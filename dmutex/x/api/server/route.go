@@ -46,6 +46,7 @@ type handler func(w http.ResponseWriter, r *http.Request, name string)
 func (s *Server) newRoutes() []route {
 	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
 	const none, read, lock, admin = access.RoleNone, access.RoleRead, access.RoleLock, access.RoleAdmin
+	updates := &s.pools.updates
 	return []route{
 		{post, acquirePattern, lock, auth.OneLease, s.serveAcquire},
 		{post, lockPattern + "/renew", lock, auth.OneLease, withBody(validateRenew, s.renew)},
@@ -55,8 +56,8 @@ func (s *Server) newRoutes() []route {
 		{post, lockPattern + "/begin", lock, auth.OneLease, withStorage(s, writes, validateBegin, s.begin)},
 		{post, lockPattern + "/finish", lock, auth.OneLease, withStorage(s, writes, validateFinish, s.finish)},
 		{post, lockPattern + "/forget", lock, auth.OneLease, withStorage(s, writes, validateNothing, s.forget)},
-		{post, lockPattern + "/pause", lock, auth.OneLock, withUnit(&s.pools.updates, withBody(validatePause, s.pause))},
-		{post, lockPattern + "/resume", lock, auth.OneLock, withUnit(&s.pools.updates, withBody(validateNothing, s.resume))},
+		{post, lockPattern + "/pause", lock, auth.OneLock, withUnit(updates, withBody(validatePause, s.pause))},
+		{post, lockPattern + "/resume", lock, auth.OneLock, withUnit(updates, withBody(validateNothing, s.resume))},
 		{post, lockPattern + "/force", admin, auth.OneLock, withUnit(&s.pools.actions, s.force)},
 		{post, lockPattern + "/step-down", admin, auth.OneLock, withUnit(&s.pools.actions, s.stepDown)},
 		{put, lockPattern + "/value", lock, auth.OneValue, s.putValue},
