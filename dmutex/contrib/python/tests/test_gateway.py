@@ -288,8 +288,8 @@ def test_one_call_renews_all_leases_and_reports_a_loss_at_once(gateway, name, fo
 
 def test_a_forgotten_lease_lasts_until_its_deadline(gateway, name):
     gateway.pages["renew"] = b'HTTP/1.0 200 -\r\n\r\n{"leases": [{"error": {"code": "not_held", "reason": "unknown"}}]}'
+    began = time.monotonic()  # The deadline counts from the request.
     with pytest.raises(dmutex.LockNotOwnedError), gateway.client.lock(name, ttl=2) as lease:
-        began = time.monotonic()
         until(lease.lost.is_set)
         lasted = time.monotonic() - began
     assert lasted > 1.4 and gateway.count("renew") == 1
