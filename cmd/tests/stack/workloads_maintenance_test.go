@@ -62,6 +62,8 @@ func (sim *simulation) drainWithoutFaults() {
 	}
 	c := sim.agents[0].newLocalCaller("drained")
 	defer c.client.Close()
+	_, err := c.client.ResumeJob(c.ctx, name)
+	hasRoom := status.CodeOf(err) != status.CodeStoreFull // A full store refuses a miss; see docs/reference/JOBS.md.
 	drain(c, time.Hour)
 	var ran atomic.Bool
 	var waiter sync.WaitGroup
@@ -70,7 +72,7 @@ func (sim *simulation) drainWithoutFaults() {
 			func(context.Context, *dmutex.Lease) error { ran.Store(true); return nil })
 	})
 	time.Sleep(6 * time.Second)
-	if job, err := c.client.Job(c.ctx, name); ran.Load() || job.State != status.JobFailed {
+	if job, err := c.client.Job(c.ctx, name); ran.Load() || hasRoom && job.State != status.JobFailed {
 		sim.foundf("jobs: a drained agent starts a job, or records no miss", "%+v: %v", job, err)
 	}
 	drain(c, 0)
