@@ -97,7 +97,7 @@
 //	    - A member without a state directory refuses every request.
 //	    - A member refuses Reads and Stores while its log cannot be written.
 //	    - A member whose table is full refuses Reads of new keys.
-//	    - Jobs are exempt from that limit until they take a tenth of it.
+//	    - Jobs are exempt from that limit until they take a tenth of it, and so are their notes.
 //	    - The limits for Stores, and for the Reads of V5, are a tenth higher.
 //	    - Transfers, catch-ups and Seals have no limit, because they copy what a voter has admitted.
 //	    - A member stores no ballot above its written token ceiling.

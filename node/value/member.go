@@ -120,7 +120,7 @@ func (m *Machine) Full(space Space) bool { return !m.hasRoom(space, m.cfg.Limit)
 
 // hasRoom reports whether the table takes a new key under the given limit (V10).
 func (m *Machine) hasRoom(space Space, limit int) bool {
-	reserved := space == SpaceJob && m.table.count(SpaceJob) < (limit+9)/10
+	reserved := space != SpaceUser && m.table.count(space) < (limit+9)/10
 	return m.Len() < limit || reserved
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,6 +60,8 @@ type simulation struct {
 	values   valueChecker
 	jobs     jobChecker
 	handoffs handoffChecker
+
+	pausedJobs atomic.Int32
 }
 
 // run goes through the phases of a simulation.

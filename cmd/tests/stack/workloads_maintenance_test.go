@@ -12,8 +12,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
+// maxPausedJobs is half of the room that a full store keeps for jobs, and for their notes.
+const maxPausedJobs = maxValues / 20
+
 // pauseJob checks that a job of this caller alone does not run while it is paused, and runs afterward.
 func pauseJob(c *caller) {
+	if c.pausedJobs.Add(1) > maxPausedJobs {
+		return
+	}
 	name := "paused/" + c.unique()
 	run := func() (ran bool, err error) {
 		err = c.call("runs "+name, func(ctx context.Context) (err error) {
@@ -62,8 +68,6 @@ func (sim *simulation) drainWithoutFaults() {
 	}
 	c := sim.agents[0].newLocalCaller("drained")
 	defer c.client.Close()
-	_, err := c.client.ResumeJob(c.ctx, name)
-	hasRoom := status.CodeOf(err) != status.CodeStoreFull // A full store refuses a miss; see docs/reference/JOBS.md.
 	drain(c, time.Hour)
 	var ran atomic.Bool
 	var waiter sync.WaitGroup
@@ -72,7 +76,7 @@ func (sim *simulation) drainWithoutFaults() {
 			func(context.Context, *dmutex.Lease) error { ran.Store(true); return nil })
 	})
 	time.Sleep(6 * time.Second)
-	if job, err := c.client.Job(c.ctx, name); ran.Load() || hasRoom && job.State != status.JobFailed {
+	if job, err := c.client.Job(c.ctx, name); ran.Load() || job.State != status.JobFailed {
 		sim.foundf("jobs: a drained agent starts a job, or records no miss", "%+v: %v", job, err)
 	}
 	drain(c, 0)
