@@ -107,6 +107,26 @@ func TestBurstOfJobsOnThinLinks(t *testing.T) {
 	}
 }
 
+// Jobs that wait for admission must cost the members nothing, not even a read of their pause.
+func TestFloodOfJobsKeepsItsGoodput(t *testing.T) {
+	runLoaded(t, 50_000, func(o *overload) {
+		jobs := callKinds()[slices.IndexFunc(callKinds(), func(k callKind) bool { return k.name == "jobs" })]
+		call := o.callOf(jobs, o.lockers("the members")[0])
+		capacity := o.capacity(call)
+		var served atomic.Int64
+		var calls sync.WaitGroup
+		o.offer(&calls, call, 10*capacity, 2*time.Second, func(error) {})
+		o.offer(&calls, call, 10*capacity, 2*time.Second, func(err error) {
+			if err == nil {
+				served.Add(1)
+			}
+		})
+		if calls.Wait(); int(served.Load()) < capacity {
+			o.foundf("overload: more load means less work", "%d calls in 2 s, at a capacity of %d", served.Load(), capacity)
+		}
+	})
+}
+
 func TestFloodOfOneLockEndsNoLease(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	eachWay(t, 50_000, func(o *overload, locks *dmutex.Locker) {

@@ -3,6 +3,8 @@ package local
 import (
 	"cmp"
 	"context"
+	"errors"
+	"strconv"
 	"strings"
 	"time"
 
@@ -64,9 +66,18 @@ func readNote(
 ) (job.Note, error) {
 	page, err := scan(ctx, value.Query{Space: value.SpaceJobNote, Lock: job.NoteLock(name)})
 	if len(page.Records) == 0 {
-		return job.Note{}, err
+		return job.Note{}, underNameOfJob(err, name)
 	}
 	return job.DecodeNote(job.NoteLock(name), []byte(page.Records[0].Data)), err
+}
+
+// underNameOfJob replaces the lock name of a note in an error, because users know only the name of the job.
+func underNameOfJob(err error, name string) error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		e.Message = strings.ReplaceAll(e.Message, strconv.Quote(job.NoteLock(name)), strconv.Quote(name))
+		e.Lock = name
+	}
+	return err
 }
 
 // readNotes returns the notes of the jobs with a prefix from one name to next, and perhaps others. If next is
@@ -95,7 +106,7 @@ func (n *Node) readNotes(ctx context.Context, prefix, after string) (notes []job
 func (n *Node) changeNote(ctx context.Context, name, why string, change func(*job.Note)) (note job.Note, _ error) {
 	lease, err := backend.Lock(ctx, n, &backend.Options{Lock: job.NoteLock(name), Label: why}, false)
 	if err != nil {
-		return note, err
+		return note, underNameOfJob(err, name)
 	}
 	defer func() { _ = backend.Unlock(ctx, lease) }() // A write that has finished stands, even if the lease is lost.
 	err = lease.(*localLease).modify(ctx, value.SpaceJobNote, func(old Value) (*Value, error) {
@@ -104,7 +115,7 @@ func (n *Node) changeNote(ctx context.Context, name, why string, change func(*jo
 		note.Name = name
 		return new(note.Encode(name, n.Now())), nil
 	})
-	return note, err
+	return note, underNameOfJob(err, name)
 }
 
 // PauseJob implements proxy.Target.

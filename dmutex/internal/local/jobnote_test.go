@@ -219,3 +219,36 @@ func TestMissThatCannotBeRecordedIsLogged(t *testing.T) {
 		}
 	})
 }
+
+// The members fail at any point of a call, which may be reading or writing the note then.
+func TestErrorsNameTheJobAndNotItsNote(t *testing.T) {
+	for after := 5 * time.Millisecond; after < 100*time.Millisecond; after += 10 * time.Millisecond {
+		withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+			cl.SetDelays("a", 10*time.Millisecond, "b", "c")
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			var call sync.WaitGroup
+			call.Go(func() {
+				if _, err := proxy.Of(cl.At("a")).PauseJob(ctx, "job", 0); strings.Contains(fmt.Sprint(err), `\ufdd0`) {
+					t.Errorf("after %v: %v", after, err)
+				}
+			})
+			time.Sleep(after)
+			cl.Do("kill bc")
+			call.Wait()
+		})
+	}
+}
+
+func TestOneSlowMemberDelaysNoJob(t *testing.T) {
+	for _, slow := range []string{"b", "c"} {
+		withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+			cl.SetDelays("a", time.Millisecond, "b", "c")
+			time.Sleep(10 * time.Second)
+			cl.SetDelays("a", 400*time.Millisecond, slow)
+			if began := time.Now(); !runs(cl, "a", "daily") || time.Since(began) > 100*time.Millisecond {
+				t.Errorf("with a slow %s, the job takes %v", slow, time.Since(began))
+			}
+		})
+	}
+}
