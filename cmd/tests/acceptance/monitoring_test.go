@@ -179,9 +179,9 @@ func TestAlerts(t *testing.T) {
 }
 
 func (m *monitoring) startClient() {
-	names, err := os.ReadFile(m.cluster.path("hosts"))
+	names, err := os.ReadFile(m.cluster.hostsFile)
 	m.cluster.must(err)
-	m.write("hosts", fmt.Sprintln(string(names)+ipOf(m.cluster.address(clientHost)), clientHost))
+	m.cluster.must(os.WriteFile(m.cluster.hostsFile, fmt.Appendln(names, ipOf(m.cluster.address(clientHost)), clientHost), 0o600))
 	m.cluster.options.ca.Write(m.cluster.path("api"), m.cluster.options.ca.Server("localhost"))
 	m.configureMonitoring(clientHost, hosts(3),
 		fmt.Sprintf("api-cert-file = %q\napi-key-file = %q\n", m.cluster.path("api/tls.crt"), m.cluster.path("api/tls.key")))
