@@ -253,7 +253,7 @@ func (m *monitoring) overload() {
 	for range files {
 		callers.Go(func() {
 			for ctx.Err() == nil {
-				_, _ = m.cluster.Acquire(ctx, "h3", "billing") // The leader keeps this lock.
+				_, _ = m.cluster.Fleet.Acquire(ctx, "h3", "billing") // The leader keeps this lock.
 				time.Sleep(time.Second)
 			}
 		})
