@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -84,6 +85,7 @@ func (m *monitoring) lead(host string) *program {
 func (m *monitoring) startPrometheus() {
 	rules, err := os.ReadFile("../../dmutex/packaging/chart/alerts.yml")
 	m.cluster.must(err)
+	rules = bytes.Replace(rules, []byte(") > 86400"), []byte(") > 10"), 1) // The age of a pause.
 	m.write("alerts.yml", regexp.MustCompile(`for: \d+m`).ReplaceAllStringFunc(string(rules), func(wait string) string {
 		minutes, _ := strconv.Atoi(strings.Trim(wait, "for: m"))
 		return fmt.Sprintf("for: %.0fs", (time.Duration(minutes) * alertMinute).Seconds())
@@ -237,7 +239,9 @@ func (m *monitoring) breakStorage() {
 	m.cluster.dmutex("h3", "jobs", "--forget", "missing").want(0)
 	m.cluster.dmutex("h3", "jobs", "--pause", "unstarted").want(0)
 	m.cluster.sh("mv moved h3")
-	m.awaitAlerts("a success, a forgotten job, a pause and the directory in its place")
+	m.awaitAlerts("a success, a forgotten job, a pause and the directory in its place", "DmutexJobPaused unstarted")
+	m.cluster.dmutex("h3", "jobs", "--pause", "unstarted", "--for", "1h").want(0)
+	m.awaitAlerts("the pause has an end")
 }
 
 // overload gives h3 more waiting callers than it has file descriptors.
