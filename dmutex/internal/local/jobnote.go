@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/internal/backend"
 	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -41,7 +41,7 @@ func (r *noteReader) prefetch(ctx context.Context) {
 		defer close(result)
 		ctx, cancel := context.WithTimeout(ctx, maxNoteAge)
 		defer cancel()
-		if note, err := readNote(ctx, r.name, r.node.scanAdmitted); err == nil {
+		if note, err := r.node.readNote(ctx, r.name, r.node.scanAdmitted); err == nil {
 			result <- note
 		}
 	}()
@@ -58,24 +58,32 @@ func (r *noteReader) read(ctx context.Context) (job.Note, error) {
 		case <-ctx.Done():
 		}
 	}
-	return readNote(ctx, r.name, r.node.scanAdmitted)
+	return r.node.readNote(ctx, r.name, r.node.scanAdmitted)
 }
 
-func readNote(
+func (n *Node) readNote(
 	ctx context.Context, name string, scan func(context.Context, value.Query) (value.Result, error),
 ) (job.Note, error) {
 	page, err := scan(ctx, value.Query{Space: value.SpaceJobNote, Lock: job.NoteLock(name)})
 	if len(page.Records) == 0 {
-		return job.Note{}, underNameOfJob(err, name)
+		return job.Note{}, n.underNameOfJob(ctx, err, name)
 	}
 	return job.DecodeNote(job.NoteLock(name), []byte(page.Records[0].Data)), err
 }
 
-// underNameOfJob replaces the lock name of a note in an error, because users know only the name of the job.
-func underNameOfJob(err error, name string) error {
-	if e, ok := errors.AsType[*Error](err); ok {
-		e.Message = strings.ReplaceAll(e.Message, strconv.Quote(job.NoteLock(name)), strconv.Quote(name))
-		e.Lock = name
+// underNameOfJob restates an error about the lock of a note, because users know only the name of the job.
+func (n *Node) underNameOfJob(ctx context.Context, err error, name string) error {
+	e, _ := errors.AsType[*Error](err)
+	switch {
+	case e == nil || e.Lock != job.NoteLock(name):
+	case e.Code == status.CodeOverloaded:
+		return admission.Overloaded(name).WithCause(ctx.Err())
+	case e.Code == status.CodeNoQuorum:
+		w := e.Waiting
+		w.Lock = name
+		return n.view().NoQuorum(w).WithCause(ctx.Err())
+	case e.Code == status.CodeLost:
+		return n.view().Unavailable(name, false)
 	}
 	return err
 }
@@ -106,7 +114,7 @@ func (n *Node) readNotes(ctx context.Context, prefix, after string) (notes []job
 func (n *Node) changeNote(ctx context.Context, name, why string, change func(*job.Note)) (note job.Note, _ error) {
 	lease, err := backend.Lock(ctx, n, &backend.Options{Lock: job.NoteLock(name), Label: why}, false)
 	if err != nil {
-		return note, underNameOfJob(err, name)
+		return note, n.underNameOfJob(ctx, err, name)
 	}
 	defer func() { _ = backend.Unlock(ctx, lease) }() // A write that has finished stands, even if the lease is lost.
 	err = lease.(*localLease).modify(ctx, value.SpaceJobNote, func(old Value) (*Value, error) {
@@ -115,7 +123,7 @@ func (n *Node) changeNote(ctx context.Context, name, why string, change func(*jo
 		note.Name = name
 		return new(note.Encode(name, n.Now())), nil
 	})
-	return note, underNameOfJob(err, name)
+	return note, n.underNameOfJob(ctx, err, name)
 }
 
 // PauseJob implements proxy.Target.
@@ -172,7 +180,7 @@ func (l *localLease) recordMiss(ctx context.Context) {
 
 // forgetMiss removes what a note says about the runs of its job, and keeps the pause.
 func (n *Node) forgetMiss(ctx context.Context, name string) error {
-	note, err := readNote(ctx, name, n.scanAdmitted)
+	note, err := n.readNote(ctx, name, n.scanAdmitted)
 	if note.Miss != (job.Miss{}) || note.Quiet != 0 {
 		_, err = n.changeNote(ctx, name, "forgetting the job", func(note *job.Note) {
 			note.Miss, note.Quiet = job.Miss{}, 0
