@@ -31,7 +31,9 @@ const (
 	maxCommands = 100
 	// idleSettleTime precedes an idle measurement. A new lease collects further grants, and is logged.
 	idleSettleTime = 3 * time.Second
-	// commandSettleTime replaces it for commands, which lock their memory again after pauses that double.
+	// idleTime covers the longest poll of any interface.
+	idleTime = defaultTTL
+	// commandSettleTime replaces idleSettleTime for commands, which lock their memory again after pauses that double.
 	commandSettleTime = 13 * time.Second
 )
 
@@ -207,7 +209,7 @@ func (col column) measure(ctx context.Context, c cell, d time.Duration, t *table
 	pids := append(processTree(p.cmd.Process.Pid), col.servers.pids...)
 	before, began := preciseCPU(pids), time.Now()
 	if isIdle {
-		err = sleep(ctx, defaultTTL/renewalsPerTTL) // This covers one renewal of each lease, in every interface.
+		err = sleep(ctx, idleTime)
 		load := (preciseCPU(pids) - before) / time.Since(began).Seconds()
 		t.add(callersSetting, col.title, figure{c.label, load, showPercent})
 		return errors.Join(err, p.wait())

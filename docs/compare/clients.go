@@ -168,9 +168,13 @@ func dialEtcd(ctx context.Context, v view) (client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newEtcdSession(ctx, conn, v.ttl)
+}
+
+func newEtcdSession(ctx context.Context, conn *etcd.Client, ttl time.Duration) (client, error) {
 	// Create the etcd lease separately, so that ctx limits the wait for the cluster but not the
 	// lifetime of the session. The TTL is in whole seconds, and the server raises it to its minimum.
-	lease, err := conn.Grant(ctx, int64(math.Ceil(v.ttl.Seconds())))
+	lease, err := conn.Grant(ctx, int64(math.Ceil(ttl.Seconds())))
 	if err != nil {
 		return nil, fmt.Errorf("no lease: %w", err)
 	}

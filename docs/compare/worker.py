@@ -1,7 +1,6 @@
 """The worker of the column Python. callers_linux.go describes its protocol."""
 
 import contextlib
-import os
 import secrets
 import sys
 import threading
@@ -9,6 +8,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import dmutex
+
+PATIENCE = 10.0  # How long a waiter or a watch may need to notice a change.
 
 *addresses, feature, size_text, seconds = sys.argv[1:]
 size = int(size_text)
@@ -48,24 +49,33 @@ def work() -> None:
     sys.stdin.read()
 
 
-def block(number: int) -> None:
+def block(number: int, done: threading.Event) -> None:
+    """Wait for the lock, or until a watch has seen a holder."""
     if feature == "wait":
         with clients[0].lock(f"{shared}/0"):
             pass
     else:
-        list(clients[0].watch(f"{shared}/{number}"))
+        next(holders for holders in clients[0].watch(f"{shared}/{number}") if holders)
+    done.set()
 
 
 def idle() -> None:
+    """Leaving the with statement of a lost lease raises an error."""
+    blocked = [threading.Event() for _ in range(0 if feature == "hold" else size)]
     with contextlib.ExitStack() as leases:
         for number in range({"hold": size, "wait": 1, "watch": 0}[feature]):
             leases.enter_context(clients[0].lock(f"{shared}/{number}"))
-        for number in range(0 if feature == "hold" else size):
-            threading.Thread(target=block, args=[number], daemon=True).start()
+        for number, done in enumerate(blocked):
+            threading.Thread(target=block, args=[number, done], daemon=True).start()
             time.sleep(0.003)
         print("ready", flush=True)
         sys.stdin.read()
-    os._exit(0)  # The watches never end.
+        if any(done.is_set() for done in blocked):
+            sys.exit("a waiter or a watch has ended too early")
+    for number, done in enumerate(blocked):
+        with clients[0].lock(f"{shared}/{number}") if feature == "watch" else contextlib.nullcontext():
+            if not done.wait(PATIENCE):
+                sys.exit("a waiter or a watch has not noticed a change")
 
 
 if feature in ("hold", "wait", "watch"):

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "../../dmutex/contrib/node/src/index.ts";
 
 const WARM_UP = 1500; // The milliseconds in which the compiler optimizes the calls, as in a running server.
+const PATIENCE = 10_000; // How long a waiter or a watch may need to notice a change.
 
 const [title, ...addresses] = process.argv.slice(2, -3);
 const [feature, sizeText, seconds] = process.argv.slice(-3);
@@ -61,19 +62,33 @@ async function busy(): Promise<void> {
   await input.next();
 }
 
+/** Resolves when a waiter has had the lock, or a watch has seen a holder. */
+async function block(number: number): Promise<void> {
+  if (feature === "wait") return clients[0].lock(`${shared}/0`, () => {});
+  for await (const holders of clients[0].watch(`${shared}/${number}`)) if (holders.length > 0) return;
+}
+
+/** The release of a lost lease rejects. */
 async function idle(): Promise<void> {
   const leases = [];
   const held = { hold: callers, wait: [0] }[feature] ?? [];
   for (const number of held) leases.push(await clients[0].acquire(`${shared}/${number}`));
+  const blocked = [];
+  let hasEnded = false;
   for (const number of feature === "hold" ? [] : callers) {
-    const name = `${shared}/${feature === "wait" ? 0 : number}`;
-    void (feature === "wait" ? clients[0].lock(name, () => {}) : Array.fromAsync(clients[0].watch(name)));
+    blocked.push(block(number).then(() => (hasEnded = true)));
     await sleep(3);
   }
   console.log("ready");
   await input.next();
+  if (hasEnded) throw new Error("a waiter or a watch has ended too early");
   await Promise.all(leases.map((lease) => lease.release()));
+  for (const [number, done] of blocked.entries()) {
+    const noticed = (): Promise<boolean> => Promise.race([done, sleep(PATIENCE, false, { ref: false })]);
+    const hasNoticed = await (feature === "watch" ? clients[0].lock(`${shared}/${number}`, noticed) : noticed());
+    if (!hasNoticed) throw new Error("a waiter or a watch has not noticed a change");
+  }
 }
 
 await (Object.hasOwn(operations, feature) ? busy() : idle());
-process.exit(); // The watches and the connections to Redis never end.
+process.exit(); // The connections to Redis never end.

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	etcd "go.etcd.io/etcd/client/v3"
+
 	"github.com/treequorum/dmutex/dmutex"
 )
 
@@ -21,8 +23,11 @@ type driver struct {
 	lock        client
 	free        func(ctx context.Context, name string) error // It replaces lock and unlock, if it is set.
 	update, job func(ctx context.Context, name string) error
-	watch       func(ctx context.Context, name string) // It blocks.
-	isCommand   bool
+	// watch blocks, and calls sawHolder at least once after somebody has acquired the lock.
+	watch func(ctx context.Context, name string, sawHolder func())
+	// newCaller returns a client that the leases of all others exclude. If it is nil, lock does that.
+	newCaller func(ctx context.Context) (client, error)
+	isCommand bool
 }
 
 func newDriver(ctx context.Context, title, program string, v view) (d driver, err error) {
@@ -49,11 +54,31 @@ func newDriver(ctx context.Context, title, program string, v view) (d driver, er
 		d = commandDriver("etcdctl", "--endpoints", addr, "lock")
 	case "etcd":
 		v.local = addr
-		update, dialErr := dialEtcdUpdater(v)
-		d.update = func(ctx context.Context, name string) error { _, err := update(ctx, name); return err }
-		d.lock, err = dialEtcd(ctx, v)
-		err = errors.Join(err, dialErr)
+		return etcdDriver(ctx, v)
 	}
+	return d, err
+}
+
+func etcdDriver(ctx context.Context, v view) (d driver, _ error) {
+	conn, err := connectEtcd(v)
+	if err != nil {
+		return d, err
+	}
+	update, err := dialEtcdUpdater(v)
+	if err != nil {
+		return d, err
+	}
+	d.update = func(ctx context.Context, name string) error { _, err := update(ctx, name); return err }
+	d.watch = func(ctx context.Context, name string, sawHolder func()) {
+		for response := range conn.Watch(ctx, name+"/", etcd.WithPrefix()) {
+			if len(response.Events) > 0 {
+				sawHolder()
+			}
+		}
+	}
+	// The callers of one session share a key, so they do not wait for each other.
+	d.newCaller = func(ctx context.Context) (client, error) { return newEtcdSession(ctx, conn, v.ttl) }
+	d.lock, err = d.newCaller(ctx)
 	return d, err
 }
 
@@ -74,8 +99,11 @@ func lockerDriver(locks *dmutex.Locker) driver {
 				func(context.Context, *dmutex.Lease) error { return nil })
 			return err
 		},
-		watch: func(ctx context.Context, name string) {
-			for range locks.Mutex(name).Watch(ctx) { //nolint:errcheck // Only the cost of the watch matters.
+		watch: func(ctx context.Context, name string, sawHolder func()) {
+			for holders, err := range locks.Mutex(name).Watch(ctx) {
+				if err == nil && len(holders) > 0 {
+					sawHolder()
+				}
 			}
 		},
 	}
@@ -86,7 +114,8 @@ func commandDriver(line ...string) driver {
 		isCommand: true,
 		free:      runner(line, "--", "true"),
 		lock: func(ctx context.Context, name string) (held, error) {
-			p, err := startProcess(ctx, slices.Concat(line, []string{name, "--", "sh", "-c", "echo; exec cat"})...)
+			// The command blocks until its output is closed. It cannot wait for input, because etcdctl gives it none.
+			p, err := startProcess(ctx, slices.Concat(line, []string{name, "--", "sh", "-c", "yes || true"})...)
 			return held{unlock: func() error { return waitIfStarted(p) }}, err
 		},
 	}
@@ -126,7 +155,7 @@ func runWorker(ctx context.Context, args []string) error {
 	case err != nil:
 		return err
 	case slices.Contains([]string{"hold", "wait", "watch"}, feature):
-		return drivers[0].idle(ctx, args[0], feature, size)
+		return drivers[0].idle(ctx, feature, size)
 	}
 	return work(ctx, drivers, feature, size, d)
 }
@@ -183,46 +212,6 @@ func work(ctx context.Context, drivers []driver, feature string, size int, d tim
 	}
 	err = say(fmt.Sprint(count, (childrenCPU() - before).Seconds()))
 	_, _ = io.Copy(io.Discard, input) // The parent reads the CPU time first.
-	return err
-}
-
-// idle keeps leases, waiters or watches until the end of its input. It fails if a lease was lost.
-func (d driver) idle(ctx context.Context, title, feature string, size int) error {
-	// The callers of one etcd session share a key, so they do not wait for each other.
-	lacks := map[string]bool{"watch": d.watch == nil, "wait": title == "etcd"}[feature]
-	isTooLarge := d.isCommand && size > maxCommands
-	if lacks || isTooLarge {
-		return say("-")
-	}
-	var leases []held
-	name := newName()
-	for range map[string]int{"hold": size, "wait": 1}[feature] {
-		name = newName()
-		h, err := d.lock(ctx, name)
-		if err != nil {
-			return err
-		}
-		if h.renew != nil {
-			go h.keep(ctx, defaultTTL)
-		}
-		leases = append(leases, h)
-	}
-	waiting, stop := context.WithCancel(ctx)
-	defer stop()
-	for i := 0; i < size && feature != "hold"; i++ {
-		if feature == "wait" {
-			go func() { _, _ = d.lock(waiting, name) }()
-		} else {
-			go d.watch(waiting, newName())
-		}
-		time.Sleep(3 * time.Millisecond)
-	}
-	err := say("ready")
-	_, _ = io.Copy(io.Discard, os.Stdin) // The end of the input is the only message.
-	stop()
-	for _, h := range leases {
-		err = errors.Join(err, h.unlock())
-	}
 	return err
 }
 
