@@ -31,7 +31,7 @@ type environment struct {
 
 	peerTable
 	peerTimer peerTimer
-	reexamine bool // A peer's state has changed, so all requests must be examined again.
+	reexamine bool // A peer's state has changed, so all requests and watches must be examined again.
 	rest      rest
 
 	membership *membership.Machine // Decides the configurations.

@@ -141,6 +141,9 @@ func (wt *watchTable) update(w *watchedLock) {
 		delete(wt.watched, w.lock)
 		return
 	}
+	if slices.ContainsFunc(wt.listed(w.lock), func(g *queuedRequest) bool { return !g.hasLongLease() }) {
+		w.nextPoll = min(w.nextPoll, wt.env.now.Add(wt.env.timing.retry))
+	}
 	wt.env.timers.set(w, w.nextPoll)
 	wt.announceWatch(w)
 	report := wt.report(w.lock)
@@ -159,12 +162,14 @@ func (wt *watchTable) update(w *watchedLock) {
 // poll removes the watchers that have not renewed their watch, and validates the grants. Without a
 // waiter, nothing else would reveal a lost announcement of the holder.
 func (wt *watchTable) poll(w *watchedLock) {
-	w.nextPoll = wt.env.now.Add(wt.env.timing.retry)
+	w.nextPoll = forever
 	w.watchers = slices.DeleteFunc(w.watchers, func(s *session) bool {
 		expired := s.watches[w.lock] <= wt.env.now
 		if expired {
 			delete(s.watches, w.lock)
 			wt.watchers--
+		} else {
+			w.nextPoll = min(w.nextPoll, s.watches[w.lock])
 		}
 		return expired
 	})

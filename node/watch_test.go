@@ -241,3 +241,22 @@ func TestR62_RepliesAreNotOrderedByTimestamps(t *testing.T) {
 	c.run(2 * c.delay)
 	c.mustShow("w", "", "x", "")
 }
+
+func TestR62_IdleWatchesShareTheirWakeups(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	c.lockWith("b", "0", CallOptions{LongHold: true})
+	for i := range 100 {
+		c.watch("c", fmt.Sprint(i))
+		c.run(Millisecond)
+	}
+	c.run(2 * oneT)
+	for name, n := range c.nodes {
+		times := map[Instant]bool{}
+		for _, timer := range n.env.timers.heap {
+			times[timer.at] = true
+		}
+		if len(times) > 12 {
+			t.Errorf("node %s has timers for %d different times", name, len(times))
+		}
+	}
+}

@@ -121,7 +121,8 @@ export class Client {
       const reply = await this.#cluster
         .each("watch", { end: Infinity, signal }, (turn) => {
           if (index) turn.place[Symbol.dispose]();
-          const path = `${lockPath(name)}/holders?index=${encodeURIComponent(index)}&wait_ms=${pollTime(turn)}`;
+          const wait = Math.ceil(pollTime(turn) - (now() % pollTime(turn))); // All watches share their wakeups.
+          const path = `${lockPath(name)}/holders?index=${encodeURIComponent(index)}&wait_ms=${wait}`;
           return turn.agent.call(path, { method: "GET", timeout: pollTime(turn) + SLACK, signal, needs: "index" });
         })
         .catch((error) => (signal?.aborted ? undefined : Promise.reject(error)));

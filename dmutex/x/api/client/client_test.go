@@ -171,8 +171,8 @@ func TestWatchYieldsEachChangeOnce(t *testing.T) {
 		{"it polls with the last index until the caller stops", one, watch(2), `
 			0 A GET x/holders?index=&wait_ms=2000 -> ok index:"a&",holders:[{}]
 			0 yield 1 <nil>
-			0 A GET x/holders?index=a%26&wait_ms=2000 -> after 2000 ok index:"a&",holders:[{}]
-			2000 A GET x/holders?index=a%26&wait_ms=2000 -> after 5 ok index:"b"
+			0 A GET x/holders?index=a%26&wait_ms=8000 -> after 2000 ok index:"a&",holders:[{}]
+			2000 A GET x/holders?index=a%26&wait_ms=6000 -> after 5 ok index:"b"
 			2005 yield 0 <nil>
 			2005 =`},
 		{"it yields one error for each outage, and ends without one", one, watch(9), `
@@ -181,11 +181,17 @@ func TestWatchYieldsEachChangeOnce(t *testing.T) {
 			400 A GET x/holders?index=&wait_ms=2000 -> closed
 			600 A GET x/holders?index=&wait_ms=2000 -> ok index:"a"
 			600 yield 0 <nil>
-			600 A GET x/holders?index=a&wait_ms=2000 -> silent
-			5600 yield 0 unreachable(A, 5s)
-			5800 A GET x/holders?index=&wait_ms=2000 -> silent
-			6000 cancel
-			6000 =`},
+			600 A GET x/holders?index=a&wait_ms=7400 -> silent
+			11000 yield 0 unreachable(A, 10.4s)
+			11200 A GET x/holders?index=&wait_ms=2000 -> silent
+			12000 cancel
+			12000 =`},
+		{"its polls of an agent that has others stay short", three, watch(2), `
+			0 A GET x/holders?index=&wait_ms=2000 -> after 500 ok index:"a"
+			500 yield 0 <nil>
+			500 A GET x/holders?index=a&wait_ms=1500 -> ok index:"b"
+			500 yield 0 <nil>
+			500 =`},
 		{"it turns to the next agent, and ends after any other error", three, watch(9), `
 			0 A GET x/holders... -> silent
 			3000 B GET x/holders... -> bad_request

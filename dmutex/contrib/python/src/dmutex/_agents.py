@@ -216,7 +216,8 @@ class Agents:
         async def main(task: Task) -> dict[str, Any]:
             async def use(agent: Agent, several: bool) -> dict[str, Any]:
                 poll = LONG_POLL if waits and not needs_watching(agent, several) else SHORT_POLL
-                request = f"GET {target}&wait_ms={poll * 1000:.0f}" if waits else f"GET {target}"
+                wait = poll - now() % poll  # The polls of all watches share their wakeups.
+                request = f"GET {target}&wait_ms={math.ceil(wait * 1000)}" if waits else f"GET {target}"
                 limit = task.after(poll + POLL_SLACK, task.is_ending)
                 connection = Connection(task.loop, agent)
                 try:
