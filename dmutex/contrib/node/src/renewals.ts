@@ -53,6 +53,7 @@ class Batch {
   #validity: number; // The longest valid_ms so far.
   #stopped = new AbortController();
   #timer?: NodeJS.Timeout;
+  #set?: { name: string; leases: Renewed[] }; // The agent's name for the leases of the previous call.
   #dueAt = Infinity;
   #sentAt = -Infinity;
   #extendedAt = 0; // When the members will probably have extended the leases.
@@ -111,15 +112,27 @@ class Batch {
   }
 
   async #send(leases: Renewed[], wait: number): Promise<(Reply | Error)[]> {
-    const body = { leases: leases.map((lease) => lease.key), wait_ms: wait };
-    const timeout = wait + Math.min(Math.max(this.#validity / 2, OVERDUE), 10_000);
     const pass = { token: this.#token };
-    const call = { body, timeout, pass, signal: this.#stopped.signal, isRenewal: true };
-    const reply = await this.#agent.call("/v1/renew", call);
-    const results = leases.map((_, i) => reply.leases[i].lease ?? errorOf(reply.leases[i].error));
+    const results = await this.#call(leases, wait, pass);
     const latest = results.some(refusesToken) ? this.#agent.files.reload().token : undefined;
     leases.forEach((lease, i) => this.#regroup(lease, refusesToken(results[i]) ? latest : pass.token));
     return results;
+  }
+
+  /** Makes one call, and a second one if the set of the leases has ended. */
+  async #call(leases: Renewed[], wait: number, pass: Pass): Promise<(Reply | Error)[]> {
+    const known = this.#set;
+    this.#set = undefined;
+    const isSame = known?.leases.length === leases.length && known.leases.every((lease, i) => lease === leases[i]);
+    const set = isSame ? known.name : undefined;
+    const body = { leases: (set ? leases.slice(0, 1) : leases).map((lease) => lease.key), wait_ms: wait, set };
+    const timeout = wait + Math.min(Math.max(this.#validity / 2, OVERDUE), 10_000);
+    const call = { body, timeout, pass, signal: this.#stopped.signal, isRenewal: true };
+    const reply = await this.#agent.call("/v1/renew", call);
+    if (reply.set) this.#set = { name: reply.set, leases };
+    if (set && reply.common) return leases.map(() => reply.common);
+    if (set && reply.leases.length === 0) return this.#call(leases, 0, pass);
+    return leases.map((_, i) => reply.leases[i].lease ?? errorOf(reply.leases[i].error));
   }
 
   /** Moves a lease whose API token its agent has refused to the batch of another token. */

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -35,6 +36,7 @@ type Lease struct {
 
 	agentName  string // The node that has granted the lease, or "" if that is unknown.
 	jobWarning string
+	tentative  *status.Value
 
 	ctx    context.Context //nolint:containedctx // It is the lease's own context.
 	cancel context.CancelCauseFunc
@@ -44,6 +46,8 @@ type Lease struct {
 	firstRenewal *time.Timer
 	renewedFrom  time.Time // When the first renewal is due.
 
+	set atomic.Pointer[leaseSet] // The leases of the latest renewal, if this one was their first.
+
 	stepDownCtx    context.Context //nolint:containedctx // It ends when stepDown is set.
 	signalStepDown context.CancelFunc
 
@@ -51,6 +55,7 @@ type Lease struct {
 
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
+	releases atomic.Bool   // A write has asked the agent to release the lock.
 
 	mu          sync.Mutex
 	deadline    time.Duration
@@ -78,6 +83,7 @@ func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
 		valueSecret: response.ValueSecret,
 		agentName:   a.client.responders.get(a.agent).name,
 		jobWarning:  response.Warning,
+		tentative:   response.Tentative,
 	}
 	l.stepDownCtx, l.signalStepDown = context.WithCancel(context.Background())
 	return l

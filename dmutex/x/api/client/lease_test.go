@@ -305,7 +305,7 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			0-1000/50 A dial -> refused
 			1000 = ...refused)`},
 		{"the zero Write deletes, and the lock is released after a cancellation", one, setValue(Write{If: []byte("41")}), acquired + `
-			0 A PUT x/value Lease-Secret=L Lease-Sequence=1 {data:""} -> silent
+			0 A PUT x/value Lease-Secret=L Lease-Sequence=1 Prefer=release {data:""} -> silent
 			10 cancel
 			10 A x/release {secret:L} -> ok
 			10 =  stop`},
@@ -315,6 +315,17 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 		{"a write returns the new value", one, setValue(Write{Data: []byte("42"), TTL: 1, Compare: true, If: []byte("41")}), acquired + released + `
 			0 A PUT x/value ... {data:NDI=,ttl_ms:1,if_data:NDE=} -> ok data:"NDI="
 			0 = 42 <nil>`},
+		{"a write that has released the lock is the last call", one, setValue(Write{Data: []byte("42")}), acquired + `
+			0 A PUT x/value ...Prefer=release {data:NDI=} -> ok data:"NDI=",released:true
+			0 = 42 <nil>`},
+		{"a renewal that learns of that release first reports no loss", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			_, err := l.SetValue(l.Context(), Write{Release: true})
+			sc.returns(err)
+		}), acquired + `
+			0 A PUT x/value ... -> after 50 ok data:"",released:true
+			25 A x/watch ... -> not_held reason:"released"
+			50 ended: dmutex: lock was unlocked
+			50 = <nil>`},
 		{"a write is never repeated", two, setValue(Write{}), resumable + released + `
 			0 A PUT x/value ... -> closed
 			0 =  closed`},

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -133,17 +134,43 @@ func sendRenewal(ctx context.Context, leases []*Lease, request wire.WatchRequest
 	return results
 }
 
-// renewSeveral makes one call of POST /v1/renew.
-func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout time.Duration) []renewal {
-	request := wire.RenewAllRequest{Leases: make([]wire.LeaseKey, len(leases)), WaitMS: waitMS}
-	for i, l := range leases {
-		request.Leases[i] = wire.LeaseKey{Lock: l.name, Secret: l.secret}
+// leaseSet is the agent's name for the leases of a call.
+type leaseSet struct {
+	name   string
+	leases []*Lease
+}
+
+// callRenewAll makes one call of POST /v1/renew, and a second one if the set of the leases has ended.
+func callRenewAll(
+	ctx context.Context, leases []*Lease, waitMS int64, timeout time.Duration,
+) (response wire.RenewAllResponse, _ error) {
+	request, listed := wire.RenewAllRequest{WaitMS: waitMS}, leases
+	if set := leases[0].set.Swap(nil); set != nil && slices.Equal(set.leases, leases) {
+		request.Set, listed = set.name, leases[:1]
 	}
-	var response wire.RenewAllResponse
+	for _, l := range listed {
+		request.Leases = append(request.Leases, wire.LeaseKey{Lock: l.name, Secret: l.secret})
+	}
 	err := leases[0].callRenewal(ctx, wire.RenewAllPath, request, &response, timeout)
-	if err == nil && len(response.Leases) != len(leases) {
-		err = &UnreachableError{Addr: leases[0].agent.String(), Err: errUnexpectedResponse}
+	switch {
+	case err != nil:
+		return response, err
+	case request.Set != "" && response.Common != nil:
+		response.Leases = slices.Repeat([]wire.Renewal{{Lease: response.Common}}, len(leases))
+	case request.Set != "" && len(response.Leases) == 0:
+		return callRenewAll(ctx, leases, 0, timeout)
+	case len(response.Leases) != len(leases):
+		return response, &UnreachableError{Addr: leases[0].agent.String(), Err: errUnexpectedResponse}
 	}
+	if response.Set != "" {
+		leases[0].set.Store(&leaseSet{response.Set, leases})
+	}
+	return response, nil
+}
+
+// renewSeveral returns the result of a renewal for each lease.
+func renewSeveral(ctx context.Context, leases []*Lease, waitMS int64, timeout time.Duration) []renewal {
+	response, err := callRenewAll(ctx, leases, waitMS, timeout)
 	results := make([]renewal, len(leases))
 	for i := range results {
 		switch {
@@ -213,6 +240,7 @@ func (l *Lease) apply(r *renewal, sent time.Duration) {
 	case r.err == nil:
 		r.isFresh = l.update(&r.response, sent)
 		return
+	case reasonOf(r.err) == status.ReasonReleased && l.releases.Load(): // The write's response is on its way.
 	case errors.Is(r.err, status.CodeLost) && reasonOf(r.err) != status.ReasonUnknown:
 		l.lose(r.err)
 	case reasonOf(r.err) == status.ReasonUnknown:

@@ -25,6 +25,9 @@ type Write struct {
 	Compare bool
 	// If is the data that a compare-and-swap expects. Empty data expects that there is no value.
 	If []byte
+	// Release lets the agent release the lock after the write, so that [Lease.Unlock] needs no call. It then
+	// returns [ErrUnlocked].
+	Release bool
 }
 
 func (w *Write) request() *wire.WriteRequest {
@@ -81,6 +84,7 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // After any other error the write may have happened, and a call of Value shows whether it did. That
 // outcome is final.
 func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v status.Value, err error) {
+	w.Release = true
 	err = c.underLock(ctx, name, wait, func(l *Lease) (err error) {
 		v, err = l.SetValue(ctx, w)
 		return err
@@ -117,14 +121,21 @@ func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
 	return v, err
 }
 
-// SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
-// fails like [Lease.Value].
-func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err error) {
-	err = l.callStorage(ctx, http.MethodPut, "value", w.request(), &v)
+// Tentative returns [wire.LeaseResponse.Tentative].
+func (l *Lease) Tentative() *status.Value { return l.tentative }
+
+// SetValue is like [Client.SetValue], but uses this lease. It blocks and fails like [Lease.Value].
+func (l *Lease) SetValue(ctx context.Context, w Write) (status.Value, error) {
+	l.releases.Store(w.Release)
+	var response wire.ValueResponse
+	err := l.callStorage(ctx, http.MethodPut, "value", w.request(), &response)
 	if e, ok := errors.AsType[*status.Error](err); ok && e.Value != nil {
-		v = *e.Value
+		return *e.Value, err
 	}
-	return v, err
+	if response.Released {
+		l.Abandon()
+	}
+	return response.Value, err
 }
 
 // callStorage makes one call that reads or writes the value or the job record. The calls of a lease
@@ -145,5 +156,8 @@ func (l *Lease) callStorage(ctx context.Context, method, call string, body, resu
 	l.sequence++
 	request.Header.Set(wire.SecretHeader, l.secret)
 	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
+	if method == http.MethodPut && l.releases.Load() {
+		request.Header.Set(wire.PreferHeader, wire.PreferRelease)
+	}
 	return l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
 }

@@ -294,6 +294,9 @@ type Lease interface {
 	// Update is dmutex.Lease.Update.
 	Update(ctx context.Context, f func(status.Value) status.Value) error
 
+	// Tentative returns the value that Update would pass to its function, and writes nothing.
+	Tentative(ctx context.Context) (status.Value, error)
+
 	// BeginJob decides whether the caller runs the job that has the lock's name, and records the
 	// attempt if it does. It is the first half of dmutex.Mutex.DoOnce, and has the same errors. The
 	// job must not run after an error. Until FinishJob, a repeated call confirms the same attempt.

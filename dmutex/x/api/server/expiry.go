@@ -25,6 +25,8 @@ const (
 	// nextCallTime is how long after a call the agent begins to monitor the caller's process. A
 	// caller that renews in a loop has made its next call by then, so it needs no monitor.
 	nextCallTime = 2 * time.Millisecond
+	// nextPollTime replaces it after a poll. All polls end at once, so their callers compete for processors.
+	nextPollTime = 50 * time.Millisecond
 	// recheckInterval is the time between two checks while the agent waits for an exit. A process
 	// also stops keeping a lease when it leaves the command's group, which no event announces.
 	recheckInterval = time.Second

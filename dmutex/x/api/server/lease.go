@@ -63,6 +63,7 @@ type leaseHold struct {
 	reported         bool          // A response has told the caller that it holds the lock.
 	reportedStepDown wire.StepDown // The request to step down in the latest response.
 	follower         *follower     // The call for several leases that waits for this one, or nil.
+	set              *leaseSet     // The leases that the latest such call has listed, or nil.
 	extension        extension
 	fetchingToken    bool          // The node is asking the members for the fencing token.
 	tokenRefusal     *status.Error // The reason why the members issue no fencing token, or nil.
@@ -385,6 +386,7 @@ func (l *lease) end(response *status.Error) {
 	l.stopWaiting()
 	l.cancelCheck()
 	l.stopFollowing()
+	l.moveTo(nil)
 	// Decide whether later calls with the same secret learn why the lease ended. If the caller
 	// never learned that it held the lock, the request is forgotten, so that a retry starts afresh.
 	// A released request is remembered, so that a delayed duplicate does not acquire the lock
@@ -427,6 +429,7 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 		}
 	}
 	l.calls++
+	l.scheduleCheck() // An open call makes the checks of the caller's process unnecessary.
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for waiting := true; waiting && l.ended == nil && !done(); {

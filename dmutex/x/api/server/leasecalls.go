@@ -45,7 +45,11 @@ func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name strin
 		if request.Process.Namespace != s.cfg.PIDNamespace {
 			request.Process = wire.Process{}
 		}
-		return s.acquire(ctx, name, request, remote)
+		response, err := s.acquire(ctx, name, request, remote)
+		if err == nil && prefers(r, wire.PreferValue) {
+			response.Tentative = s.readTentative(ctx, name, response.Secret)
+		}
+		return response, err
 	}
 	serveCall(w, r, name, &wire.AcquireRequest{TTLMS: omittedTTLMS}, validateAcquire, acquire)
 }
@@ -69,7 +73,9 @@ func (s *Server) hasRemoteAddress(r *http.Request) bool {
 
 // acquire waits for the lock, and returns the lease. If remote is set, the caller runs on another
 // host.
-func (s *Server) acquire(ctx context.Context, name string, request *wire.AcquireRequest, remote bool) (any, error) {
+func (s *Server) acquire(
+	ctx context.Context, name string, request *wire.AcquireRequest, remote bool,
+) (*wire.LeaseResponse, error) {
 	granted, err := s.awaitAdmission(ctx, name, request)
 	if err != nil {
 		return nil, err
@@ -258,7 +264,13 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	defer l.scheduleCheck()
+	defer func() {
+		if hasPolled := s.cfg.Clock()-arrived > nextPollTime && ctx.Err() == nil; hasPolled && l.seesCaller() {
+			l.checkAfter(nextPollTime, 0)
+		} else {
+			l.scheduleCheck()
+		}
+	}()
 	if err := l.renew(auth.CallerOf(ctx), request.Secret); err != nil {
 		return nil, err
 	}
@@ -305,6 +317,11 @@ func (l *lease) renew(from auth.Caller, secret string) error {
 	if err := l.checkSecret(secret); err != nil {
 		return err
 	}
+	return l.renewFor(from)
+}
+
+// renewFor is renew for a caller that has proved that it has the secret. The caller must hold l.mu.
+func (l *lease) renewFor(from auth.Caller) error {
 	if err := l.useToken(from); err != nil {
 		return err
 	}

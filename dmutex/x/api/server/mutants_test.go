@@ -21,8 +21,38 @@ func TestChecksCatchMutants(t *testing.T) {
 		},
 		{
 			"a response covers a lease that it has not renewed", server + "renewall.go",
-			"l.renew(from, key.Secret); err != nil", "l.renew(from, key.Secret); err != nil && l.held == nil",
+			"renew(l); err != nil", "renew(l); err != nil && l.held == nil",
 			"TestRenewalCoversNoLease", "the secret of a request got",
+		},
+		{
+			"a common result has the token of one lease", server + "leaseset.go",
+			"	return &common\n", "	common.Token = first.Token\n	return &common\n",
+			"TestSetKeepsAll", "a common result of no single lease",
+		},
+		{
+			"a common result outlasts one of its leases", server + "leaseset.go",
+			"min(common.ValidMS, own.ValidMS)", "max(common.ValidMS, own.ValidMS)",
+			"TestCommonResult", "in common",
+		},
+		{
+			"a common result hides a request to step down", server + "leaseset.go",
+			"own != common", "own.TTLMS != common.TTLMS",
+			"TestNewsOfOneLeaseIsNoCommon", "want a result for each lease",
+		},
+		{
+			"a set promises leases that it has not renewed", server + "renewall.go",
+			"return l.renewFor(from)", "return nil",
+			"TestSetKeepsAll", "got ",
+		},
+		{
+			"a set outlives a lease", server + "lease.go",
+			"l.moveTo(nil)", "",
+			"TestSetEnds", "want its end at once",
+		},
+		{
+			"a set ignores the scope of an API token", server + "renewall.go",
+			"from.Require(access.RoleLock, l.name)", "error(nil)",
+			"TestSetGivesNoRight", "a token for only the first lease",
 		},
 		{
 			"a renewal repeats the acquire call", client + "renew.go",

@@ -46,22 +46,34 @@ func validateRenewAll(r *wire.RenewAllRequest) error {
 		return badRequest(`leases has %d entries: send 1 to %d, each as {"lock": "...", "secret": "..."}`,
 			len(r.Leases), wire.MaxRenewed)
 	}
+	if r.Set != "" && len(r.Leases) > 1 {
+		return badRequest("a call with set lists only the first lease of that set")
+	}
 	return validateWait("wait_ms", r.WaitMS)
+}
+
+// renewAllCall is a call that has renewed its leases. It has none if it has named a set that has ended.
+type renewAllCall struct {
+	follower
+
+	renewals []renewal
+	set      *leaseSet
+	namesSet bool
+	wait     time.Duration
 }
 
 // serveRenewAll serves POST /v1/renew.
 func (s *Server) serveRenewAll(w http.ResponseWriter, r *http.Request, _ string) {
 	arrived := s.cfg.Clock()
-	f := &follower{news: make(chan struct{}, 1)}
-	renewals, wait, err := s.renewAll(w, r, f)
+	call, err := s.renewAll(w, r)
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	s.awaitNews(r.Context(), f, wait)
-	response := wire.RenewAllResponse{Leases: make([]wire.Renewal, len(renewals))}
-	for i, renewed := range renewals {
-		response.Leases[i] = renewed.conclude(f, arrived)
+	response := wire.RenewAllResponse{Leases: make([]wire.Renewal, len(call.renewals))}
+	if len(call.renewals) > 0 {
+		s.awaitNews(r.Context(), &call.follower, call.wait)
+		call.conclude(&response, arrived, s.pace()/256)
 	}
 	if err := auth.CallerOf(r.Context()).Validity.Check(); err != nil {
 		writeError(w, err)
@@ -71,59 +83,111 @@ func (s *Server) serveRenewAll(w http.ResponseWriter, r *http.Request, _ string)
 	writeJSON(w, http.StatusOK, response)
 }
 
-// renewAll reads the request, renews its leases, and returns how long the call may wait. The call keeps
-// no reference to its body while it waits.
-func (s *Server) renewAll(w http.ResponseWriter, r *http.Request, f *follower) ([]renewal, time.Duration, error) {
+// renewAll reads the request, and renews its leases. The call keeps no reference to its body while it waits.
+func (s *Server) renewAll(w http.ResponseWriter, r *http.Request) (*renewAllCall, error) {
 	from := auth.CallerOf(r.Context())
 	ctx, cancel := context.WithTimeout(r.Context(), bodyTimeout)
 	defer cancel()
 	free, err := s.pools.renewals.Await(ctx, from.Share())
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	defer free()
 	var request wire.RenewAllRequest
 	if err := readBody(w, r, maxRenewAllBytes, &request, validateRenewAll); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	// If the token permits none of the leases, the whole call fails, so that the caller tries its previous token.
 	isPermitted := func(key wire.LeaseKey) bool { return from.Require(access.RoleLock, key.Lock) == nil }
 	if !slices.ContainsFunc(request.Leases, isPermitted) {
-		return nil, 0, from.Require(access.RoleLock, request.Leases[0].Lock)
+		return nil, from.Require(access.RoleLock, request.Leases[0].Lock)
 	}
-	renewals := make([]renewal, len(request.Leases))
-	f.held.Store(int64(len(renewals)))
-	for i, key := range request.Leases {
-		renewals[i] = s.renewFor(f, from, key)
-		if renewals[i].err != nil {
-			async.Signal(f.news)
-		}
+	call := &renewAllCall{namesSet: request.Set != "", wait: pollTime(r.Context(), request.WaitMS)}
+	call.news = make(chan struct{}, 1)
+	if call.namesSet {
+		s.renewSet(call, from, request.Leases[0], request.Set)
+	} else {
+		s.renewListed(call, from, request.Leases)
 	}
-	return renewals, pollTime(r.Context(), request.WaitMS), nil
+	return call, nil
 }
 
-// renewFor renews a lease, and makes f its follower.
-func (s *Server) renewFor(f *follower, from auth.Caller, key wire.LeaseKey) renewal {
-	if err := from.Require(access.RoleLock, key.Lock); err != nil {
-		return renewal{err: err}
+// renewListed renews the leases of a call, and makes them a set.
+func (s *Server) renewListed(c *renewAllCall, from auth.Caller, keys []wire.LeaseKey) {
+	leases := make([]*lease, len(keys))
+	c.set = newLeaseSet(leases) // Nobody knows its name before the response.
+	c.held.Store(int64(len(keys)))
+	for i, key := range keys {
+		err := from.Require(access.RoleLock, key.Lock)
+		if err == nil {
+			leases[i], err = s.leases.find(ticketOf(key.Lock, key.Secret))
+		}
+		if err == nil {
+			err = c.follow(leases[i], func(l *lease) error { return l.renew(from, key.Secret) })
+		}
+		c.add(leases[i], err)
 	}
-	l, err := s.leases.find(ticketOf(key.Lock, key.Secret))
+}
+
+// renewSet renews the leases of a set, unless it has ended.
+func (s *Server) renewSet(c *renewAllCall, from auth.Caller, first wire.LeaseKey, name string) {
+	var leases []*lease
+	c.set, leases = s.findSet(first, name)
+	c.held.Store(int64(len(leases)))
+	c.renewals = make([]renewal, 0, len(leases))
+	for _, l := range leases {
+		err := from.Require(access.RoleLock, l.name)
+		if err == nil {
+			err = c.follow(l, func(l *lease) error { return l.renewFor(from) })
+		}
+		c.add(l, err)
+	}
+}
+
+// add records the renewal of a lease. A failure ends the wait of the call, and its set.
+func (c *renewAllCall) add(l *lease, err error) {
 	if err != nil {
-		return renewal{err: err}
+		l = nil
+		c.set.leases.Store(nil)
+		async.Signal(c.news)
 	}
+	c.renewals = append(c.renewals, renewal{lease: l, err: err})
+}
+
+// follow renews a lease, and makes the call its follower.
+func (c *renewAllCall) follow(l *lease, renew func(*lease) error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
-	if err := l.renew(from, key.Secret); err != nil {
-		return renewal{err: err}
+	if err := renew(l); err != nil {
+		return err
 	}
 	if l.hold.follower != nil {
 		async.Signal(l.hold.follower.news)
 	}
-	l.hold.follower = f
-	f.shareConn(l)
+	l.hold.follower = &c.follower
+	if !c.namesSet {
+		l.moveTo(c.set)
+	}
+	c.shareConn(l)
 	l.tellFollower()
-	return renewal{lease: l}
+	return nil
+}
+
+// conclude sets the results of a call that has arrived at a reading of Config.Clock.
+func (c *renewAllCall) conclude(response *wire.RenewAllResponse, arrived, tolerance time.Duration) {
+	for i, renewed := range c.renewals {
+		response.Leases[i] = renewed.conclude(&c.follower, arrived)
+	}
+	if c.namesSet {
+		response.Common = commonResult(response.Leases, tolerance)
+	}
+	if response.Common != nil {
+		response.Leases = []wire.Renewal{}
+	}
+	if c.set.leases.Load() != nil {
+		response.Set = c.set.name
+	}
 }
 
 // shareConn counts the reserved connection of a lease, or frees it if f has enough. The caller must hold l.mu.

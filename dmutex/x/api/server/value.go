@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,7 +66,38 @@ func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
 		withValueSecret(s, writes, validateWrite, s.write)(w, r, name)
 		return
 	}
-	withStorage(s, writes|ofValue, validateWrite, s.write)(w, r, name)
+	write := func(ctx context.Context, name string, held proxy.Lease, request *wire.WriteRequest) (any, error) {
+		response, err := s.write(ctx, name, held, request)
+		if err == nil && prefers(r, wire.PreferRelease) {
+			_, lost := s.release(ctx, name, &wire.ReleaseRequest{Secret: r.Header.Get(wire.SecretHeader)})
+			response.(*wire.ValueResponse).Released = lost == nil // The write stands, even if the lease is lost.
+		}
+		return response, err
+	}
+	withStorage(s, writes|ofValue, validateWrite, write)(w, r, name)
+}
+
+// prefers reports whether a request has a preference.
+func prefers(r *http.Request, preference string) bool {
+	listed := strings.Split(strings.Join(r.Header.Values(wire.PreferHeader), ","), ",")
+	return slices.ContainsFunc(listed, func(p string) bool { return strings.EqualFold(strings.TrimSpace(p), preference) })
+}
+
+// readTentative returns [wire.LeaseResponse.Tentative]. The value has usually arrived with the token. Otherwise
+// its read continues, and serves the caller's next call.
+func (s *Server) readTentative(ctx context.Context, name, secret string) *status.Value {
+	ctx, cancel := context.WithTimeout(ctx, s.pace()/32)
+	defer cancel()
+	l, err := s.leases.find(ticketOf(name, secret))
+	if err != nil {
+		return nil
+	}
+	read := func(ctx context.Context, held proxy.Lease) (any, error) { return held.Tentative(ctx) }
+	value, err := l.store(ctx, func() error { return l.checkSecret(secret) }, read)
+	if err != nil {
+		return nil
+	}
+	return valueResponse(value.(status.Value))
 }
 
 func (s *Server) peek(ctx context.Context, name string, _ *struct{}) (any, error) {
@@ -153,14 +185,17 @@ func (s *Server) write(ctx context.Context, name string, held proxy.Lease, reque
 		value = valueResponse(v)
 		return v
 	})
-	if err == nil && mismatch {
-		err = &status.Error{
+	switch {
+	case err != nil:
+		return nil, err
+	case mismatch:
+		return nil, &status.Error{
 			Code:    status.CodeValueMismatch,
 			Message: fmt.Sprintf("the value of %q is not the expected one", name),
 			Value:   value,
 		}
 	}
-	return value, err
+	return &wire.ValueResponse{Value: *value}, nil
 }
 
 // expiryOf returns the time at which the value of a write expires, or zero.

@@ -235,3 +235,44 @@ func TestTokensNeedStateDirectories(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdateTakesTwoCallsIfItsCallerPrefers(t *testing.T) {
+	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
+		acquire := func(body string) (lease wire.LeaseResponse) {
+			_, text := c.send("", "POST "+locksPath+"x/acquire", body, wire.PreferHeader, "wait=5, Value")
+			_ = json.Unmarshal([]byte(text), &lease)
+			return lease
+		}
+		write := func(header, secret, sequence, body string) string {
+			_, text := c.send("", "PUT "+locksPath+"x/value", body, header, secret, wire.SequenceHeader, sequence, wire.PreferHeader, "release")
+			return text
+		}
+		lease := acquire(`{"token":true}`)
+		if text := write(wire.SecretHeader, lease.Secret, "1", `{"data":"NDE=","if_data":"MA=="}`); lease.Tentative == nil || !strings.Contains(text, "value_mismatch") {
+			t.Errorf("got %+v and %s", lease, text)
+		}
+		c.wantHeld(true, "after a write that has failed")
+		if text := write(wire.SecretHeader, lease.Secret, "2", `{"data":"NDE="}`); !strings.Contains(text, `"released":true`) {
+			t.Errorf("got %s", text)
+		}
+		c.wantHeld(false, "after a write")
+
+		lease = acquire(`{"token":true,"wait_ms":1000}`)
+		if lease.Tentative == nil || string(lease.Tentative.Data) != "41" {
+			t.Errorf("the next lease is %+v", lease)
+		}
+		var needed status.Error
+		_, text := c.send("", "PUT "+locksPath+"x/value", `{"data":""}`, wire.ValueSecretHeader, lease.ValueSecret)
+		_ = json.Unmarshal([]byte(text), &needed)
+		if text := write(wire.ValueSecretHeader, lease.ValueSecret, fmt.Sprint(needed.Sequence), `{"data":""}`); strings.TrimSpace(text) != `{"data":""}` {
+			t.Errorf("a write with the value secret gets %s", text)
+		}
+		c.wantHeld(true, "after a write with the value secret")
+		c.want("200", "x/release", fmt.Sprintf(`{"secret":%q}`, lease.Secret))
+
+		if lease = acquire(`{"shared":true,"wait_ms":1000}`); lease.Secret == "" || lease.Tentative != nil {
+			t.Errorf("a reader gets %+v", lease)
+		}
+		c.want("200", "x/release", fmt.Sprintf(`{"secret":%q}`, lease.Secret))
+	})
+}

@@ -138,6 +138,9 @@ type LeaseResponse struct {
 	ServiceMS int64 `json:"service_ms,omitempty"`
 	// Warning is [BeginResponse.Warning]. Only the response to acquire with a job includes it.
 	Warning string `json:"warning,omitempty"`
+	// Tentative is the lock's value, for [PreferValue]. It may stem from a failed write, so act on it only
+	// after a write under this lease has succeeded. It is nil if the agent could not read it at once.
+	Tentative *status.Value `json:"tentative,omitempty"`
 	// Losing is nil unless too few members respond to extend the lease. Its Since is the time since
 	// the members last renewed the lease, and its Missing names the members that do not respond.
 	Losing *status.Waiting `json:"losing,omitempty"`
@@ -236,6 +239,8 @@ type ValueResponse struct {
 	// Lock is the name that the agent has received, which a proxy may have changed. Only a peek
 	// sets it, because the secret of a lease is valid for one name.
 	Lock string `json:"lock,omitempty"`
+	// Released reports that a write has followed [PreferRelease].
+	Released bool `json:"released,omitempty"`
 }
 
 // WriteRequest is the body of PUT /v1/locks/{name}/value.

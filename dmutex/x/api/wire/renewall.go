@@ -15,6 +15,8 @@ type RenewAllRequest struct {
 	Leases []LeaseKey `json:"leases"`
 	// WaitMS is like [WatchRequest.WaitMS]. A later call for one of the leases also ends the wait.
 	WaitMS int64 `json:"wait_ms,omitempty"`
+	// Set is [RenewAllResponse.Set]. It stands for all leases of that call, and Leases has only the first.
+	Set string `json:"set,omitempty"`
 }
 
 // LeaseKey identifies a lease.
@@ -25,8 +27,13 @@ type LeaseKey struct {
 
 // RenewAllResponse is the response to POST /v1/renew.
 type RenewAllResponse struct {
-	// Leases has one result for each lease of the request, in the same order.
+	// Leases has one result for each lease of the request, or of its set, in the same order. It is empty
+	// with Common. It is also empty if the set has ended, and the call has then renewed nothing.
 	Leases []Renewal `json:"leases"`
+	// Common is the result of each lease of the request's set. It has no ID, slot or token.
+	Common *LeaseResponse `json:"common,omitempty"`
+	// Set names the leases of this call, until one of them ends or another call lists it. It is a secret.
+	Set string `json:"set,omitempty"`
 }
 
 // Renewal is the response that a watch call for one lease would have received. Exactly one field is set.

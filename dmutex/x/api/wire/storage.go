@@ -13,6 +13,16 @@ const (
 	SequenceHeader = "Lease-Sequence"
 )
 
+// These preferences (RFC 7240) let an update take two calls and one sync. An agent may ignore them.
+const (
+	// PreferHeader carries the preferences.
+	PreferHeader = "Prefer"
+	// PreferValue asks an acquire call for [LeaseResponse.Tentative].
+	PreferValue = "value"
+	// PreferRelease asks a write to release the lock if it succeeds.
+	PreferRelease = "release"
+)
+
 const (
 	// StorageTimeout is the time within which an agent answers a call that reads or writes a value,
 	// once it holds the lock.

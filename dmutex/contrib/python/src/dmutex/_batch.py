@@ -13,7 +13,7 @@ from ._agents import Agents, error_of
 from ._connection import Agent, Connection
 from ._credentials import TOKEN_REFUSALS, Pass
 from ._errors import LockError
-from ._loop import STEP, Task
+from ._loop import STEP, Limit, Task
 from ._waiting import now
 
 if TYPE_CHECKING:
@@ -37,6 +37,7 @@ class Batch(Task):
         self._agents, self._agent, _, self.token = key
         self._leases: dict[Session, None] = {}
         self._connection: Connection | None = None  # No other call may take it.
+        self._set: tuple[str, list[Session]] = ("", [])  # The agent's name for the previous leases.
         self._polls = 0  # The number of calls so far.
         self._is_due = False  # The latest call has ended, or it lacks a lease.
         self._span = 0.0  # The longest validity of a lease so far.
@@ -135,11 +136,8 @@ class Batch(Task):
         """Return one result for each lease."""
         patience = max(OVERDUE, min(self._span / 2, MAX_PATIENCE))
         limit = task.after(wait + patience, lambda: not self._leases, 5 * STEP)
-        keys = [{"lock": s.lock_name, "secret": s.grant["secret"]} for s in leases]
-        body = {"wait_ms": math.ceil(wait * 1000), "leases": keys}
         api_pass = Pass(self.token)
-        response = await leases[0].send(connection, "POST /v1/renew", body, limit, api_pass=api_pass)
-        results = self._results_of(response, len(leases))
+        results = await self._call(connection, leases, wait, limit, api_pass)
         refused = [isinstance(r, LockError) and r.code in TOKEN_REFUSALS for r in results]
         if any(refused):
             await self._agents.files.reload(limit)
@@ -150,8 +148,24 @@ class Batch(Task):
                 lease.wake()
         return results
 
-    def _results_of(self, response: dict[str, Any], count: int) -> list[dict[str, Any] | LockError]:
+    async def _call(
+        self, connection: Connection, leases: list[Session], wait: float, limit: Limit, api_pass: Pass
+    ) -> list[dict[str, Any] | LockError]:
+        """Make one call, and a second one if the set of the leases has ended."""
+        (name, named), self._set = self._set, ("", [])
+        body: dict[str, Any] = {"wait_ms": math.ceil(wait * 1000)}
+        if named == leases:
+            body["set"] = name
+        listed = leases[:1] if "set" in body else leases
+        body["leases"] = [{"lock": s.lock_name, "secret": s.grant["secret"]} for s in listed]
+        response = await leases[0].send(connection, "POST /v1/renew", body, limit, api_pass=api_pass)
+        if "set" in response:
+            self._set = (response["set"], leases)
+        if "set" in body and "common" in response:
+            return [response["common"]] * len(leases)
+        if "set" in body and response.get("leases") == []:
+            return await self._call(connection, leases, 0, limit, api_pass)
         with contextlib.suppress(KeyError):
-            if len(response["leases"]) == count:
+            if len(response["leases"]) == len(leases):
                 return [r.get("lease") or error_of(r["error"]) for r in response["leases"]]
         raise LockError(f"the server at {self._agent} is not an agent: check DMUTEX_API")
