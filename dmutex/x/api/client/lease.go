@@ -55,7 +55,7 @@ type Lease struct {
 
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
-	releases atomic.Bool   // A write has asked the agent to release the lock.
+	releases atomic.Bool   // The write in progress has asked the agent to release the lock.
 
 	mu          sync.Mutex
 	deadline    time.Duration

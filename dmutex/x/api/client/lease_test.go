@@ -326,6 +326,13 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			25 A x/watch ... -> not_held reason:"released"
 			50 ended: dmutex: lock was unlocked
 			50 = <nil>`},
+		{"a renewal reports that release if the write's response is lost", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			_, _ = l.SetValue(l.Context(), Write{Release: true})
+			sc.sleepUntil(100)
+		}), acquired + `
+			0 A PUT x/value ... -> hangup
+			25 A x/watch ... -> not_held reason:"released"
+			25 ended: lost released ErrLost`},
 		{"a write is never repeated", two, setValue(Write{}), resumable + released + `
 			0 A PUT x/value ... -> closed
 			0 =  closed`},

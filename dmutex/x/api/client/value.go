@@ -25,8 +25,9 @@ type Write struct {
 	Compare bool
 	// If is the data that a compare-and-swap expects. Empty data expects that there is no value.
 	If []byte
-	// Release lets the agent release the lock after the write, so that [Lease.Unlock] needs no call. It then
-	// returns [ErrUnlocked].
+	// Release lets the agent release the lock after the write, even if its response is lost. Stop all work under
+	// the lease first. If the agent has released it, [Lease.Unlock] returns [ErrUnlocked] without a call.
+	// [Client.SetValue] always releases the lock.
 	Release bool
 }
 
@@ -126,9 +127,15 @@ func (l *Lease) Tentative() *status.Value { return l.tentative }
 
 // SetValue is like [Client.SetValue], but uses this lease. It blocks and fails like [Lease.Value].
 func (l *Lease) SetValue(ctx context.Context, w Write) (status.Value, error) {
-	l.releases.Store(w.Release)
+	request, err := newRequest(l.agent, http.MethodPut, lockPath(l.name)+"/value", w.request())
+	if err != nil {
+		return status.Value{}, err
+	}
+	if w.Release {
+		request.Header.Set(wire.PreferHeader, wire.PreferRelease)
+	}
 	var response wire.ValueResponse
-	err := l.callStorage(ctx, http.MethodPut, "value", w.request(), &response)
+	err = l.sendInOrder(ctx, request, &response)
 	if e, ok := errors.AsType[*status.Error](err); ok && e.Value != nil {
 		return *e.Value, err
 	}
@@ -138,13 +145,18 @@ func (l *Lease) SetValue(ctx context.Context, w Write) (status.Value, error) {
 	return response.Value, err
 }
 
-// callStorage makes one call that reads or writes the value or the job record. The calls of a lease
-// run one at a time and are numbered, so the agent ignores an abandoned write that arrives late.
+// callStorage makes one call that reads or writes the value or the job record.
 func (l *Lease) callStorage(ctx context.Context, method, call string, body, result any) error {
 	request, err := newRequest(l.agent, method, lockPath(l.name)+"/"+call, body)
 	if err != nil {
 		return err
 	}
+	return l.sendInOrder(ctx, request, result)
+}
+
+// sendInOrder sends a storage call. The calls of a lease run one at a time and are numbered, so the agent
+// ignores an abandoned write that arrives late.
+func (l *Lease) sendInOrder(ctx context.Context, request *http.Request, result any) error {
 	select {
 	case l.storing <- struct{}{}:
 		defer func() { <-l.storing }()
@@ -156,8 +168,7 @@ func (l *Lease) callStorage(ctx context.Context, method, call string, body, resu
 	l.sequence++
 	request.Header.Set(wire.SecretHeader, l.secret)
 	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
-	if method == http.MethodPut && l.releases.Load() {
-		request.Header.Set(wire.PreferHeader, wire.PreferRelease)
-	}
+	l.releases.Store(request.Header.Get(wire.PreferHeader) == wire.PreferRelease)
+	defer l.releases.Store(false)
 	return l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
 }
