@@ -75,7 +75,10 @@ func (n *Node) readNote(
 func (n *Node) underNameOfJob(ctx context.Context, err error, name string) error {
 	e, _ := errors.AsType[*Error](err)
 	switch {
-	case e == nil || e.Lock != job.NoteLock(name):
+	case e == nil:
+	case e.Code == status.CodeCanceled, e.Code == status.CodeBusy && ctx.Err() != nil:
+		return backend.CanceledError(ctx, "no majority of the members has answered")
+	case e.Lock != job.NoteLock(name):
 	case e.Code == status.CodeOverloaded:
 		return admission.Overloaded(name).WithCause(ctx.Err())
 	case e.Code == status.CodeNoQuorum:

@@ -223,20 +223,22 @@ func TestMissThatCannotBeRecordedIsLogged(t *testing.T) {
 // The members fail at any point of a call, which may be reading or writing the note then.
 func TestErrorsNameTheJobAndNotItsNote(t *testing.T) {
 	for after := 5 * time.Millisecond; after < 100*time.Millisecond; after += 10 * time.Millisecond {
-		withMembers(t, func(t *testing.T, cl *rig.Cluster) {
-			cl.SetDelays("a", 10*time.Millisecond, "b", "c")
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			var call sync.WaitGroup
-			call.Go(func() {
-				if _, err := proxy.Of(cl.At("a")).PauseJob(ctx, "job", 0); strings.Contains(fmt.Sprint(err), `\ufdd0`) {
-					t.Errorf("after %v: %v", after, err)
-				}
+		for _, patience := range []time.Duration{after, 200 * time.Millisecond, time.Minute} {
+			withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+				cl.SetDelays("a", 10*time.Millisecond, "b", "c")
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				var call sync.WaitGroup
+				call.Go(func() {
+					if _, err := proxy.Of(cl.At("a")).PauseJob(ctx, "job", 0); strings.Contains(fmt.Sprint(err), `\ufdd0`) {
+						t.Errorf("after %v of %v: %v", after, patience, err)
+					}
+				})
+				time.Sleep(after)
+				cl.Do("kill bc")
+				call.Wait()
 			})
-			time.Sleep(after)
-			cl.Do("kill bc")
-			call.Wait()
-		})
+		}
 	}
 }
 
