@@ -122,6 +122,12 @@ var cases = []faultCase{
 	}},
 	{8, "the members' TTL, and a shorter one", 1, ownTTL},
 	{8, "one call for several leases", 1, sharedRenewal},
+	{8, "a set of leases that has ended", 1, func(r *trial) {
+		refusedSet(r, func(c *call) { r.respond(c, 200, []byte(`{"leases":[]}`)) })
+	}},
+	{8, "a set of leases after a rollback of the agent", 1, func(r *trial) {
+		refusedSet(r, r.reply(400, `{"code":"bad_request","message":"unknown field"}`))
+	}},
 	{8, "a late renewal of several leases", 1, func(r *trial) {
 		r.holdSeveral()
 		r.renewLate()

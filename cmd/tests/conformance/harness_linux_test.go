@@ -48,13 +48,9 @@ type call struct {
 	request *http.Request
 	body    []byte
 	arrived time.Time
-}
 
-// leases returns the leases of a call of POST /v1/renew, or nil for another call.
-func (c *call) leases() []wire.LeaseKey {
-	var request wire.RenewAllRequest
-	_ = json.Unmarshal(c.body, &request)
-	return request.Leases
+	leases   []wire.LeaseKey // The leases of a call of POST /v1/renew, or of the set that it names.
+	namesSet bool
 }
 
 func isUnderTest(key wire.LeaseKey) bool { return key.Lock == name }
@@ -72,6 +68,7 @@ type trial struct {
 	answers chan string
 
 	hideResumable atomic.Bool // The proxies report every lease as not resumable.
+	sets          sync.Map    // The leases of each set that the agent has named.
 
 	mu       sync.Mutex
 	fault    fault
@@ -149,6 +146,12 @@ func (r *trial) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		c.kind = "write"
 	}
 	c.body, _ = io.ReadAll(request.Body)
+	var several wire.RenewAllRequest
+	_ = json.Unmarshal(c.body, &several)
+	c.leases = several.Leases
+	if listed, ok := r.sets.Load(several.Set); ok && several.Set != "" {
+		c.leases, c.namesSet = listed.([]wire.LeaseKey), true
+	}
 	r.mu.Lock()
 	r.calls = append(r.calls, c)
 	handle := r.fault
@@ -182,9 +185,12 @@ func (r *trial) respond(c *call, code int, body []byte) {
 	var several wire.RenewAllResponse
 	_ = json.Unmarshal(body, &lease)
 	_ = json.Unmarshal(body, &several)
-	if i := slices.IndexFunc(c.leases(), isUnderTest); i >= 0 && i < len(several.Leases) && several.Leases[i].Lease != nil {
+	if i := slices.IndexFunc(c.leases, isUnderTest); i >= 0 && i < len(several.Leases) && several.Leases[i].Lease != nil {
 		lease = *several.Leases[i].Lease
+	} else if i >= 0 && several.Common != nil {
+		lease = *several.Common
 	}
+	r.sets.Store(several.Set, c.leases)
 	r.mu.Lock()
 	if deadline := c.arrived.Add(time.Duration(lease.ValidMS) * time.Millisecond); lease.ValidMS > 0 && deadline.After(r.promised) {
 		r.promised = deadline
@@ -222,7 +228,7 @@ func (r *trial) slowLink(roundTrip time.Duration) fault {
 // reply returns a fault that responds without asking the agent. A client may renew one lease with either call.
 func (r *trial) reply(code int, body string) fault {
 	return func(c *call) {
-		if code == http.StatusOK && c.leases() != nil {
+		if code == http.StatusOK && c.leases != nil {
 			r.respond(c, code, []byte(`{"leases":[{"lease":`+body+`}]}`))
 			return
 		}

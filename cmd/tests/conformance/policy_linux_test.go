@@ -4,6 +4,7 @@ package conformance
 
 import (
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
@@ -18,7 +19,7 @@ func (r *trial) holdSeveral() {
 	r.expect("lock 0", "ok")
 	poll.Until(r.t, patience, "one call renews all six leases", func() bool {
 		calls := r.seen("renew")
-		return len(calls) > 0 && len(calls[len(calls)-1].leases()) == 6
+		return len(calls) > 0 && len(calls[len(calls)-1].leases) == 6
 	})
 }
 
@@ -31,6 +32,23 @@ func sharedRenewal(r *trial) {
 	}
 	r.expectHeldFor(2 * time.Second)
 	r.expect("check-others", "ok")
+}
+
+// refusedSet checks that a client names the set of its leases, and lists them again after a refusal.
+func refusedSet(r *trial, refuse fault) {
+	r.holdSeveral()
+	r.inject("renew", func(c *call) {
+		if c.namesSet {
+			refuse(c)
+		} else {
+			r.pass(c)
+		}
+	})
+	r.expectHeldFor(3 * time.Second)
+	r.expect("check-others", "ok")
+	if !slices.ContainsFunc(r.seen("renew"), func(c *call) bool { return c.namesSet }) {
+		r.t.Error("the client has never named its set")
+	}
 }
 
 // crashedAgent checks that a client does not hide the gap behind a new lease.
