@@ -73,7 +73,9 @@ def idle() -> None:
         if any(done.is_set() for done in blocked):
             sys.exit("a waiter or a watch has ended too early")
     for number, done in enumerate(blocked):
-        with clients[0].lock(f"{shared}/{number}") if feature == "watch" else contextlib.nullcontext():
+        with contextlib.ExitStack() as leases:
+            if feature == "watch":
+                leases.enter_context(clients[0].lock(f"{shared}/{number}"))
             if not done.wait(PATIENCE):
                 sys.exit("a waiter or a watch has not noticed a change")
 

@@ -80,7 +80,9 @@ func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
 // prefers reports whether a request has a preference.
 func prefers(r *http.Request, preference string) bool {
 	listed := strings.Split(strings.Join(r.Header.Values(wire.PreferHeader), ","), ",")
-	return slices.ContainsFunc(listed, func(p string) bool { return strings.EqualFold(strings.TrimSpace(p), preference) })
+	return slices.ContainsFunc(listed, func(p string) bool {
+		return strings.EqualFold(strings.TrimSpace(p), preference)
+	})
 }
 
 // readTentative returns [wire.LeaseResponse.Tentative]. The value has usually arrived with the token. Otherwise
