@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/internal/backend"
 	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -73,22 +72,17 @@ func (n *Node) readNote(
 
 // underNameOfJob restates an error about the lock of a note, because users know only the name of the job.
 func (n *Node) underNameOfJob(ctx context.Context, err error, name string) error {
-	e, _ := errors.AsType[*Error](err)
-	switch {
+	switch e, _ := errors.AsType[*Error](err); {
 	case e == nil:
-	case e.Code == status.CodeCanceled, e.Code == status.CodeBusy && ctx.Err() != nil:
+		return err
+	case e.Code == status.CodeCanceled, e.Code == status.CodeBusy && e.Holder == "":
 		return backend.CanceledError(ctx, "no majority of the members has answered")
 	case e.Lock != job.NoteLock(name):
-	case e.Code == status.CodeOverloaded:
-		return admission.Overloaded(name).WithCause(ctx.Err())
-	case e.Code == status.CodeNoQuorum:
-		w := e.Waiting
-		w.Lock = name
-		return n.view().NoQuorum(w).WithCause(ctx.Err())
-	case e.Code == status.CodeLost:
-		return n.view().Unavailable(name, false)
+		return err
+	case e.Code == status.CodeBusy:
+		return status.CodeBusy.Errorf("job %q is busy: %s is %s; try again", name, e.Host, e.Label).WithCause(ctx.Err())
 	}
-	return err
+	return n.view().Unavailable(name, false).WithCause(ctx.Err())
 }
 
 // readNotes returns the notes of the jobs with a prefix from one name to next, and perhaps others. If next is

@@ -254,3 +254,28 @@ func TestOneSlowMemberDelaysNoJob(t *testing.T) {
 		})
 	}
 }
+
+// A node fails at any point of its pause, and may leave the lock of the note held until its lease expires.
+func TestPauseNamesTheCallThatBlocksIt(t *testing.T) {
+	blocked := 0
+	for after := 5 * time.Millisecond; after < 100*time.Millisecond; after += 10 * time.Millisecond {
+		withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+			cl.SetDelays("c", 10*time.Millisecond, "a", "b")
+			var call sync.WaitGroup
+			target := proxy.Of(cl.At("c"))
+			call.Go(func() { _, _ = target.PauseJob(t.Context(), "job", 0) })
+			time.Sleep(after)
+			cl.Do("kill c")
+			call.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := proxy.Of(cl.At("a")).ResumeJob(ctx, "job"); err != nil {
+				rig.WantError(t, err, dmutex.ErrBusy, `job "job" is busy: c is pausing the job`)
+				blocked++
+			}
+		})
+	}
+	if blocked == 0 {
+		t.Error("no call has found the note locked")
+	}
+}
