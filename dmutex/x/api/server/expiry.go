@@ -149,11 +149,14 @@ func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.hold.reported }
 // scheduleCheck sets the timer that checks whether the lease has expired. It must be called at the
 // end of each call of the API. While a call is open, the caller is alive and its processes need no
 // checks.
-func (l *lease) scheduleCheck() {
+func (l *lease) scheduleCheck() { l.expectCallWithin(nextCallTime) }
+
+// expectCallWithin is scheduleCheck for a caller that has the time grace for its next call.
+func (l *lease) expectCallWithin(grace time.Duration) {
 	delay := l.terms.Expires - l.server.cfg.Clock()
 	mayHaveExited := l.seesCaller() && l.calls == 0
 	if delay <= 0 || mayHaveExited {
-		delay = nextCallTime
+		delay = grace
 	}
 	l.checkAfter(delay, 0)
 }

@@ -264,13 +264,8 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	defer func() {
-		if hasPolled := s.cfg.Clock()-arrived > nextPollTime && ctx.Err() == nil; hasPolled && l.seesCaller() {
-			l.checkAfter(nextPollTime, 0)
-		} else {
-			l.scheduleCheck()
-		}
-	}()
+	grace := nextCallTime
+	defer func() { l.expectCallWithin(grace) }()
 	if err := l.renew(auth.CallerOf(ctx), request.Secret); err != nil {
 		return nil, err
 	}
@@ -293,6 +288,9 @@ func (s *Server) renewAndWait(ctx context.Context, name string, request *wire.Wa
 	// The error means that too many calls are blocking already. This call then responds at once,
 	// like a plain renewal.
 	_ = l.await(ctx, pollTime(ctx, request.WaitMS), changed)
+	if hasPolled := s.cfg.Clock()-arrived > nextPollTime && ctx.Err() == nil; hasPolled {
+		grace = nextPollTime
+	}
 	if err := cmp.Or(l.endOfWatch(), auth.CallerOf(ctx).Validity.Check()); err != nil {
 		return nil, err
 	}
