@@ -141,11 +141,12 @@ func (wt *watchTable) update(w *watchedLock) {
 		delete(wt.watched, w.lock)
 		return
 	}
-	if slices.ContainsFunc(wt.listed(w.lock), func(g *queuedRequest) bool { return !g.hasLongLease() }) {
+	listed := wt.listed(w.lock)
+	if slices.ContainsFunc(listed, func(g *queuedRequest) bool { return !g.hasLongLease() }) {
 		w.nextPoll = min(w.nextPoll, wt.env.now.Add(wt.env.timing.retry))
 	}
 	wt.env.timers.set(w, w.nextPoll)
-	wt.announceWatch(w)
+	wt.announceWatch(w, listed)
 	report := wt.report(w.lock)
 	grants := report.List[0].Grants
 	same := func(a, b GrantReport) bool { return a.Holds == b.Holds && a.SameCaller(&b.WaitReport) }
@@ -181,10 +182,8 @@ func (wt *watchTable) poll(w *watchedLock) {
 
 // announceWatch validates the grants whose owners do not know yet that the lock is watched, so that
 // they make themselves known (R63). The holder of a long lease has already done so.
-func (wt *watchTable) announceWatch(w *watchedLock) {
-	unaware := slices.DeleteFunc(wt.listed(w.lock), func(g *queuedRequest) bool {
-		return g.knowsWatch || g.hasLongLease()
-	})
+func (wt *watchTable) announceWatch(w *watchedLock, listed []*queuedRequest) {
+	unaware := slices.DeleteFunc(listed, func(g *queuedRequest) bool { return g.knowsWatch || g.hasLongLease() })
 	wt.member.validateOldest(unaware, maxValidates, 0)
 	if len(unaware) > maxValidates {
 		wt.env.timers.setEarlier(w, wt.env.now.Add(wt.env.timing.alignment))
