@@ -28,7 +28,7 @@ import (
 func wantLock(cl *rig.Cluster, name, holders, waiters string) {
 	cl.T.Helper()
 	for _, from := range rig.Letters("cy") {
-		cluster, err := proxy.Of(cl.At(from)).Inspect(cl.T.Context(), name)
+		cluster, err := proxy.Of(cl.At(from)).Inspect(cl.T.Context(), name, "")
 		if err != nil || len(cluster.Locks) != 1 || cluster.Locks[0].Name != name {
 			cl.T.Fatalf("%s: got %+v, %v, want only the lock %q", from, cluster.Locks, err, name)
 		}
@@ -169,7 +169,7 @@ func useEveryKind(t *testing.T, cl *rig.Cluster, name string, tr *transcript) {
 		time.Sleep(rig.Quiet)
 		wg.Go(func() { tr.add(rig.ErrorOf(mutex(dmutex.WithShared()).Lock(ctx))) })
 		time.Sleep(rig.Quiet)
-		cluster, err := proxy.Of(cl.At(on)).Inspect(ctx, name)
+		cluster, err := proxy.Of(cl.At(on)).Inspect(ctx, name, "")
 		tr.add(cluster, err)
 		wg.Wait()
 	}

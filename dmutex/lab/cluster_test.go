@@ -175,7 +175,7 @@ func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
 
 func TestLocksWorkWithoutTheRoot(t *testing.T) {
 	onBoth(t, lab.Options{Nodes: 7}, func(t *testing.T, c *lab.Cluster) {
-		cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "x")
+		cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "x", "")
 		root := cluster.Tree[0].Name
 		c.Kill(root)
 		for _, name := range c.Names() {

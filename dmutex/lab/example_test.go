@@ -67,7 +67,7 @@ func ExampleCluster_Kill() {
 	}
 	defer c.Close()
 
-	cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "report")
+	cluster, _ := proxy.Of(c.Node("n01")).Inspect(context.Background(), "report", "")
 	root := cluster.Tree[0].Name
 	c.Kill(root)
 	for _, name := range c.Names() {

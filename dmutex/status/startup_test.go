@@ -25,7 +25,7 @@ func TestInspectionShowsTheRestOfTheStartupWait(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		for _, name := range c.Names() {
-			s, _ := proxy.Of(c.Node(name)).Inspect(t.Context(), "x")
+			s, _ := proxy.Of(c.Node(name)).Inspect(t.Context(), "x", "")
 			if want := "All 3 members have just started; locks can be acquired in 13s"; s.Summary != want {
 				t.Errorf("%s: got %q, want %q", name, s.Summary, want)
 			}

@@ -152,7 +152,7 @@ func timedCalls() map[string]func(context.Context, *dmutex.Node) error {
 		},
 		"PeekValue": func(ctx context.Context, n *dmutex.Node) error { return second(n.Mutex("x").Peek(ctx)) },
 		"Jobs":      func(ctx context.Context, n *dmutex.Node) error { return second(collect(n.Jobs(ctx, ""))) },
-		"Inspect":   func(ctx context.Context, n *dmutex.Node) error { return second(proxy.Of(n).Inspect(ctx, "held")) },
+		"Inspect":   func(ctx context.Context, n *dmutex.Node) error { return second(proxy.Of(n).Inspect(ctx, "held", "")) },
 		"Watch": func(ctx context.Context, n *dmutex.Node) error {
 			for _, err := range n.Mutex("held").Watch(ctx) {
 				return err

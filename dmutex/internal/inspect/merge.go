@@ -36,41 +36,39 @@ func (all *Reports) Locks() []status.Lock {
 func (all *Reports) Lock(name string) status.Lock {
 	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}}
 	lock.StartupWait = status.Duration(all.untilQuorumStarts())
-	var attempts []status.Caller
+	var ofSemaphore, attempts []status.Waiter
 	parts := all.partsOf(name)
 	splitHolders(parts)
-	ofLock := 0 // The number of waiters that are readers or exclusive callers.
 	for _, p := range parts {
-		if p.name.Slot() == 0 || slices.ContainsFunc(p.requests, (*request).isOnlyPlace) {
-			lock.Waiting += all.unlisted(p.name, p.requests)
+		lock.Waiting += all.unlisted(p)
+		waiters := p.waiters()
+		if p.name.Role == node.RoleTurn { // Its holder is only the first waiter of the semaphore.
+			ofSemaphore = waiters
+			continue
 		}
 		for _, r := range p.holders {
-			// The holder of a semaphore's queue lock is only the first waiter.
-			if p.name.Role != node.RoleTurn {
-				lock.Holders = append(lock.Holders, all.holder(r))
+			lock.Holders = append(lock.Holders, all.holder(r))
+		}
+		var queue []status.Waiter
+		for _, w := range waiters {
+			if w.Limit > 1 {
+				attempts = append(attempts, w)
+			} else {
+				queue = append(queue, w)
 			}
-			attempts = append(attempts, r.addWaiters(&lock, p.name.Role != node.RoleTurn)...)
 		}
-		for _, r := range p.others {
-			// Another node may also claim to hold the lock. It has then released the lock during
-			// the inspection or is about to lose it, so its first caller is neither holder nor
-			// waiter.
-			attempts = append(attempts, r.addWaiters(&lock, r.own != nil && r.own.State == node.StateHolding)...)
-		}
-		if p.name.Role == node.RoleLock {
-			ofLock = len(lock.Waiters)
-		}
+		lock.Waiters = mergeWaiters(lock.Waiters, queue)
 	}
 	// A caller joins the queue only after it has found a slot taken, which needs a member's answer.
-	for _, c := range attempts {
-		if !slices.ContainsFunc(lock.Waiters, func(w status.Waiter) bool { return w.Node == c.Node && w.Limit > 1 }) {
-			addWaiter(&lock, c)
+	for _, attempt := range attempts {
+		if !slices.ContainsFunc(ofSemaphore, func(w status.Waiter) bool { return w.Node == attempt.Node }) {
+			ofSemaphore = append(ofSemaphore, attempt)
 		}
 	}
-	ofSemaphore := lock.Waiters[ofLock:]
 	// The calls of one node share a request for the turn, but each has its own place.
 	slices.SortStableFunc(ofSemaphore, func(a, b status.Waiter) int { return cmp.Compare(b.Since, a.Since) })
-	lock.Waiters = mergeWaiters(lock.Waiters[:ofLock], ofSemaphore)
+	lock.Waiters = mergeWaiters(lock.Waiters, ofSemaphore)
+	lock.Waiting += len(lock.Waiters)
 	return lock
 }
 
@@ -242,20 +240,26 @@ func (all *Reports) hasEnded(r *request) bool {
 	return r.report.ID.Counter < l.ID.Counter
 }
 
-// unlisted returns the number of queued requests that did not fit into the report of the member
-// with the longest queue, and that their own nodes have not reported either.
-func (all *Reports) unlisted(part node.LockName, requests []*request) int {
-	most := 0
-	for _, member := range all.Members {
-		l := all.lockReport(member, part.Encode())
-		most = max(most, int(l.Queued)-len(l.Queue))
+// unlisted returns the number of waiters that did not fit into the reports: the requests beyond the longest queue of
+// a member that their own nodes have not reported either, and the further callers of each node.
+func (all *Reports) unlisted(p *part) int {
+	if p.name.Slot() != 0 && !slices.ContainsFunc(p.requests, (*request).isOnlyPlace) {
+		return 0
 	}
-	for _, r := range requests {
+	requests, callers := 0, 0
+	for _, member := range all.Members {
+		l := all.lockReport(member, p.name.Encode())
+		requests = max(requests, int(l.Queued)-len(l.Queue))
+	}
+	for _, r := range p.requests {
 		if !r.queued && len(r.grants) == 0 && !r.confirmed() {
-			most--
+			requests--
+		}
+		if r.own != nil && r.isOnlyPlace() {
+			callers += max(0, int(r.own.CallerCount)-len(r.callers()))
 		}
 	}
-	return max(0, most)
+	return max(0, requests) + callers
 }
 
 // isReading reports whether the request is that of a reader which holds the lock, or which no
@@ -318,29 +322,27 @@ func (r *request) callers() []status.Caller {
 // the queue, unless their limit is 1.
 func (r *request) isOnlyPlace() bool { return r.part.Slot() == 0 || r.callers()[0].Limit == 1 }
 
-// addWaiters appends the request's callers to the lock's waiters. If leased is set, it skips the
-// first caller, which has the lease. It returns the attempts to acquire a slot instead of adding
-// them.
-func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.Caller) {
-	callers := r.callers()
-	if r.own != nil && r.isOnlyPlace() {
-		lock.Waiting += max(0, int(r.own.CallerCount)-len(callers))
-	}
-	for i, c := range callers {
-		switch {
-		case i == 0 && leased:
-		case c.Limit > 1 && r.part.Role != node.RoleTurn:
-			attempts = append(attempts, c)
-		default:
-			addWaiter(lock, c)
+// waiters returns the callers that wait for a part, in the order of their service. The callers of a node share one
+// request, and the node queues anew for each of them. The first callers of all nodes thus precede the second ones.
+func (p *part) waiters() []status.Waiter {
+	var rounds [][]status.Waiter
+	for i, r := range slices.Concat(p.holders, p.others) {
+		// Another node may also claim to hold the lock. It has then released the lock during the inspection or is
+		// about to lose it, so its first caller is neither holder nor waiter.
+		hasLease := r.own != nil && r.own.State == node.StateHolding
+		if i < len(p.holders) {
+			hasLease = p.name.Role != node.RoleTurn
+		}
+		for round, c := range r.callers() {
+			if round == len(rounds) {
+				rounds = append(rounds, nil)
+			}
+			if round > 0 || !hasLease {
+				rounds[round] = append(rounds[round], status.Waiter{Caller: c})
+			}
 		}
 	}
-	return attempts
-}
-
-func addWaiter(lock *status.Lock, c status.Caller) {
-	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c})
-	lock.Waiting++
+	return slices.Concat(rounds...)
 }
 
 // holder describes the request that holds the lock or is first in line.

@@ -6,8 +6,11 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
 )
@@ -19,6 +22,8 @@ const MaxPages = 16
 type Reports struct {
 	// Self is the name of the inspecting node.
 	Self string
+	// Prefix is the beginning of the names of the locks that the inspection needs, or empty.
+	Prefix string
 	// Members are the names of the members when the inspection began, in sorted order.
 	Members []string
 	// Status is the latest status of the inspecting node.
@@ -38,7 +43,7 @@ type Report struct {
 	Complete bool
 }
 
-// Last returns the name of the last lock in the report, after which the next page begins.
+// Last returns the name of the last lock in the report.
 func (r *Report) Last() string {
 	if len(r.List) == 0 {
 		return ""
@@ -46,7 +51,19 @@ func (r *Report) Last() string {
 	return r.List[len(r.List)-1].Name
 }
 
-// Add adds one page of a node's report. It ignores a duplicate page.
+// After returns the name after which the next page of a node begins. The first page begins just before the
+// prefix, or a little earlier if that place has no valid name.
+func (all *Reports) After(name string) string {
+	last, size := utf8.DecodeLastRuneInString(all.Prefix)
+	start := all.Prefix[:len(all.Prefix)-size]
+	closer := start + string(last-1) + string(utf8.MaxRune)
+	if closer < all.Prefix && proxy.CheckName("name", closer, 1, proxy.MaxNameBytes) == nil {
+		start = closer
+	}
+	return max(start, all.Of(name).Last())
+}
+
+// Add adds one page of a node's report. It ignores a duplicate page, and the locks beyond the prefix.
 func (all *Reports) Add(page *node.Report) {
 	r := all.Of(page.Node)
 	if r.Pages > 0 {
@@ -58,8 +75,12 @@ func (all *Reports) Add(page *node.Report) {
 	list := append(r.List, page.List...)
 	r.Report = *page
 	r.List = list
+	isBeyond := func(l node.LockReport) bool { return l.Name > all.Prefix && !strings.HasPrefix(l.Name, all.Prefix) }
+	if end := slices.IndexFunc(list, isBeyond); end >= 0 {
+		r.List, r.More = list[:end], false
+	}
 	r.Pages++
-	r.Complete = !page.More || r.Pages == MaxPages
+	r.Complete = !r.More || r.Pages == MaxPages
 	if all.byNode == nil {
 		all.byNode = make(map[string]*Report)
 	}

@@ -160,6 +160,9 @@ func (all *Reports) whyNeeds(p *node.PeerStatus, healthy []string) string {
 // empty string. Clients answer no inspection of all locks. But a holder soon sends its request to
 // every member that it reaches (R24), so the members' reports show which ones it does not reach.
 func (all *Reports) whyClientNeeds(healthy []string) string {
+	if all.Prefix != "" {
+		return "clients may hold locks that lack the prefix; ask again without one"
+	}
 	soon := min(all.Status.LeaseTTL, node.MaxPace)
 	for _, l := range all.Of(all.Self).List {
 		for _, g := range l.Grants {

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab/rig"
 	"github.com/treequorum/dmutex/dmutex/lab/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
 )
@@ -36,6 +37,9 @@ func TestInspectFromEachNode(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				last := cl.Node(size)
+				if last.Name() == holder { // Its waiter would be listed after that of another node.
+					last = cl.Hosts.Node("c1")
+				}
 				first := waitInBackground(t, last.Mutex("L", dmutex.WithLabel("one")))
 				time.Sleep(100 * time.Millisecond)
 				second := waitInBackground(t, cl.Hosts.Node("c2").Mutex("L", withPID(12)))
@@ -538,5 +542,71 @@ func TestOKToStopIgnoresShortLeases(t *testing.T) {
 			}
 		}
 		cl.Do("wait")
+	})
+}
+
+// Six callers arrive through three nodes, in each of many orders.
+func TestWaitersAreListedInTheOrderOfTheirService(t *testing.T) {
+	for _, nodes := range []string{"abcabc", "abbcca", "aaabbc", "abbbac", "aabacb"} {
+		for limit := range 3 {
+			withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+				served, release := make(chan string, len(nodes)), make(chan struct{})
+				for i, name := range strings.Split(nodes, "") {
+					options := []dmutex.Option{dmutex.WithLabel(fmt.Sprint(name, i)), dmutex.WithLimit(limit)}
+					go func() {
+						lease := rig.MustLock(t, cl.At(name).Mutex("L", options[:min(limit, 1)+1]...))
+						served <- fmt.Sprint(name, i)
+						<-release
+						rig.MustUnlock(t, lease)
+					}()
+					time.Sleep(4 * time.Second)
+				}
+				lock := rig.InspectLock(t, cl.At("c"), "L")
+				for range lock.Holders {
+					<-served
+				}
+				for _, w := range lock.Waiters {
+					release <- struct{}{}
+					if next := <-served; next != w.Label {
+						t.Errorf("%s with limit %d: %s is served at position %d, where %s is listed", nodes, limit, next, w.Position, w.Label)
+					}
+					time.Sleep(4 * time.Second)
+				}
+				if len(lock.Holders)+len(lock.Waiters) != len(nodes) {
+					t.Errorf("the lock is %+v", lock)
+				}
+				close(release)
+				time.Sleep(time.Second)
+			})
+		}
+	}
+}
+
+// An inspection of all locks is limited to some pages. The other names sort just before or after the prefix.
+func TestPrefixCostsOnlyItsOwnLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl := rig.New(t, rig.Options{Members: 3})
+		cl.StartAll()
+		defer cl.Close()
+		prefixes := []string{"team/", "team/x", "u ", "é", "x\ue000", "z" + strings.Repeat("é", 127)}
+		for _, name := range prefixes {
+			defer rig.MustUnlock(t, rig.MustLock(t, cl.Node(2).Mutex(name, dmutex.WithShared())))
+		}
+		label := dmutex.WithLabel(strings.Repeat("l", dmutex.MaxLabelBytes))
+		for i := range 1500 {
+			name := fmt.Sprint([]string{"team.", "team0"}[i%2], strings.Repeat("n", 240), i)
+			defer rig.MustUnlock(t, rig.MustLock(t, cl.Node(2).Mutex(name, label)))
+		}
+		if all, err := cl.Node(1).Inspect(t.Context()); !all.Truncated || err != nil {
+			t.Fatalf("the test has too few locks: %v", err)
+		}
+		for i, prefix := range prefixes {
+			began := time.Now()
+			c, err := proxy.Of(cl.Node(1)).Inspect(t.Context(), "", prefix)
+			found := slices.DeleteFunc(c.Locks, func(l status.Lock) bool { return !strings.HasPrefix(l.Name, prefix) || len(l.Holders) != 1 })
+			if took := time.Since(began); len(found) != max(1, 2-i) || c.Truncated || c.OKToStop || took > 3*rig.OneWay || err != nil {
+				t.Errorf("%q has %d locks after %v; truncated: %v; %s: %v", prefix, len(found), took, c.Truncated, c.WhyNotStop, err)
+			}
+		}
 	})
 }

@@ -224,7 +224,7 @@ func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
 func TestNodeWithoutAClusterDoesNotSayThatAMajorityIsEnough(t *testing.T) {
 	for _, script := range []string{"found a abc", "found ab abc, wait", "found abc abcde, wait", "run a abc, wait"} {
 		rig.Run(t, rig.Options{Steps: script}, func(t *testing.T, cl *rig.Cluster) {
-			info, _ := proxy.Of(cl.At("a")).Inspect(t.Context(), "l")
+			info, _ := proxy.Of(cl.At("a")).Inspect(t.Context(), "l", "")
 			if why := problem.WhyUnavailable(info.Lock); info.Lock.Needed != nil || why == "" {
 				t.Errorf("%s: the lock needs %v, and %s", script, info.Lock.Needed, why)
 			}

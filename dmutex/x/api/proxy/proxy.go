@@ -171,7 +171,9 @@ type Target interface {
 // dmutex.Connect sends them. They block and fail like the methods of dmutex.Locker and dmutex.Mutex
 // that they implement, and a node validates their arguments.
 type Queries interface {
-	Inspect(ctx context.Context, lock string) (status.Cluster, error)
+	// Inspect also describes the named lock and its quorum tree, if there is one. It may omit the locks
+	// that lack the prefix.
+	Inspect(ctx context.Context, lock, prefix string) (status.Cluster, error)
 	InspectLock(ctx context.Context, lock string) (status.Lock, error)
 	PeekValue(ctx context.Context, lock string) (status.Value, error)
 	ListValues(ctx context.Context, prefix, after string) (wire.ValueList, error)

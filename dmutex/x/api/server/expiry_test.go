@@ -46,7 +46,7 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 func TestExpiryIsLoggedWithTheIDsOfTheRequestAndTheLease(t *testing.T) {
 	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
 		c.supervised()
-		info, _ := proxy.Of(c.nodes.Node("n01")).Inspect(t.Context(), "x")
+		info, _ := proxy.Of(c.nodes.Node("n01")).Inspect(t.Context(), "x", "")
 		holder := info.Lock.Holders[0]
 		c.processes.kill(callerPID, guardPID, groupPID)
 		synctest.Sleep(testTTL)

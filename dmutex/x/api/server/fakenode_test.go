@@ -46,7 +46,7 @@ func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
 
 func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
-func (n *fakeNode) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
+func (n *fakeNode) Inspect(ctx context.Context, lock, _ string) (status.Cluster, error) {
 	n.looks.Add(1)
 	if n.slow {
 		<-ctx.Done()

@@ -49,7 +49,7 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 	if isNew {
 		ctx, cancel := withOnlyTimeout(ctx, inspectTimeout)
 		defer cancel()
-		in.cluster, in.err = c.node.Inspect(ctx, lock)
+		in.cluster, in.err = c.node.Inspect(ctx, lock, "")
 		c.mu.Lock()
 		in.expires = time.Now().Add(cacheTime)
 		c.mu.Unlock()

@@ -108,11 +108,12 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	if err != nil {
 		return status.Cluster{}, err
 	}
-	inspect := s.cfg.Node.Inspect
+	var cluster status.Cluster
 	if query.Has("cached") {
-		inspect = s.inspectCached
+		cluster, err = s.inspectCached(ctx, query.Get("lock"))
+	} else {
+		cluster, err = s.cfg.Node.Inspect(ctx, query.Get("lock"), query.Get("prefix"))
 	}
-	cluster, err := inspect(ctx, query.Get("lock"))
 	if s.addRefusal(&cluster.Node) {
 		cluster.Available = false
 		problem.Assess(&cluster)
