@@ -12,13 +12,19 @@ import (
 // It is empty if there are none.
 func OfJobs(jobs []status.Job) string {
 	names := make(map[status.JobState][]string)
+	var hanging []string
 	for i := range jobs {
-		names[jobs[i].State] = append(names[jobs[i].State], jobs[i].Name)
+		if j := &jobs[i]; j.State == status.JobOverdue && j.Latest().State == status.JobRunning {
+			hanging = append(hanging, j.Name)
+		} else {
+			names[j.State] = append(names[j.State], j.Name)
+		}
 	}
 	return strings.Join(slices.Concat(
 		jobsPhrase(names[status.JobFailed], "has failed", "have failed"),
 		jobsPhrase(names[status.JobUnknown], "has no result", "have no result"),
 		jobsPhrase(names[status.JobOverdue], "is overdue", "are overdue"),
+		jobsPhrase(hanging, "is overdue and still running", "are overdue and still running"),
 	), "; ")
 }
 
