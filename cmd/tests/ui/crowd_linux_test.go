@@ -111,7 +111,7 @@ func testSearch(t testing.TB, browser chromium) {
 		{"repo", "report", "#runs", "failed: exit status 1"},
 		{" Zeta ", "zzeta/deploy", "#holder", "n3"},
 		{"IMPORT", "old/import", "#leases", "released"},
-		{strings.Repeat("w", 80), strings.Repeat("w", 80), "#lock-note", "check the spelling"},
+		{strings.Repeat("w", 80), strings.Repeat("w", 80), "#lock-note", "no record of an earlier lease"},
 	} {
 		p.find(c.text + kb.Enter)
 		p.await(c.text+" opens "+c.name, `document.querySelector("#lock-title").innerText === `+quote(c.name))
@@ -153,4 +153,54 @@ func testManyTabs(t testing.TB, browser chromium) {
 			t.Fatal("the page reports an error")
 		}
 	}
+}
+
+// The lease of the selected lock does not depend on the search, although the members have not recorded it.
+func testSelectionOutsideTheSearch(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.manyLocks(300)
+	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
+	for search, listed := range map[string]string{"zone/0123": "zone/0123", "nothing": "No lock in use", "night": "nightly"} {
+		p.find(search)
+		p.shows("#locks-part", listed)
+		p.await("the list follows the search", `document.querySelectorAll("#locks tbody tr").length <= 1`)
+		p.shows("#leases", "held")
+		p.laneMatches("lock nightly", `^held by n1 [^;]*, so far$`)
+	}
+}
+
+// The focus goes to the details of a lock, and returns to the place from which the user has opened them.
+func testFocusFollows(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.manyLocks(100)
+	p := open(t, browser, serve(t, node, ""), wide, high)
+	p.shows("#jobs", "report")
+	openFrom := func(opener string) {
+		t.Helper()
+		p.text(fmt.Sprintf(`document.querySelector(%s).focus()`, quote(opener)))
+		p.keys(kb.Enter)
+		p.await("the details have the focus", focused+`.id === "lock-title" && `+isOnScreen("#lock-title"))
+	}
+	returnsTo := func(opener string) {
+		t.Helper()
+		p.await("the focus is back at "+opener, fmt.Sprintf(`document.querySelector("#lock-part").hidden && %s.matches(%s) && %s`,
+			focused, quote(opener), isOnScreen(opener)))
+	}
+	const row = `#locks tr[data-key="zone/0050"] a`
+	for _, opener := range []string{row, "#jobs a", `#lanes [data-key="lock nightly"] a`} {
+		for _, closing := range [][]string{{kb.Escape}, {kb.Tab, kb.Enter}} {
+			openFrom(opener)
+			p.keys(closing...)
+			returnsTo(opener)
+		}
+	}
+	openFrom(row)
+	node.change(func(s *status.Cluster) { s.Locks = s.Locks[:20] })
+	p.await("the row is gone", fmt.Sprintf(`!document.querySelector(%s)`, quote(row)))
+	p.keys(kb.Escape)
+	returnsTo("#locks-title")
+	p.find("night")
+	openFrom("#filter")
+	p.keys(kb.Escape)
+	returnsTo("#filter")
 }

@@ -5,8 +5,8 @@ go 1.27.0
 replace github.com/treequorum/dmutex => ../../..
 
 require (
-	github.com/chromedp/cdproto v0.162.10
-	github.com/chromedp/chromedp v0.25.2
+	github.com/chromedp/cdproto v0.162.11
+	github.com/chromedp/chromedp v0.25.3
 	github.com/sirupsen/logrus v1.10.3
 	github.com/treequorum/dmutex v0.0.0
 )

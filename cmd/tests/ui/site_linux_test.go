@@ -62,8 +62,15 @@ func TestSite(t *testing.T) {
 		} {
 			t.Run(screen.name+"/search-"+word, func(t *testing.T) {
 				p := screen.open(t, browser, s.url+siteBase)
-				p.search(word, siteBase+"docs/"+guide+".html")
+				p.search(word, siteBase+"docs/"+guide+".html", 3)
 				p.screenshot()
+			})
+		}
+		for word, language := range map[string]string{
+			"javascript": "node", "TypeScript": "node", "nodejs": "node", "Node.js": "node", "js": "node", "python": "python",
+		} {
+			t.Run(screen.name+"/search-"+word, func(t *testing.T) {
+				screen.open(t, browser, s.url+siteBase).search(word, siteBase+"dmutex/contrib/"+language+"/", 1)
 			})
 		}
 	}
@@ -183,9 +190,8 @@ func (s site) checkHeadingsBelowDiagrams(t *testing.T, browser chromium, screen 
 }
 
 // search types a word into the search box, and checks that one of the first results is in a page.
-func (p *tab) search(word, page string) {
+func (p *tab) search(word, page string, first int) {
 	p.t.Helper()
-	const first = 3
 	p.text(`document.querySelector("#local-search button").click()`)
 	p.await("the search box has the focus", `document.activeElement.id == "localsearch-input"`)
 	p.keys(word)

@@ -87,3 +87,30 @@ func testOddTokens(t testing.TB, browser chromium) {
 		}
 	}
 }
+
+// The browser keeps a page that the user has left, with all its variables. Back must not revive its token.
+func testBackAfterSignOut(t testing.TB, browser chromium) {
+	const team = "read:free:a-team-of-a-test-0123456789"
+	url := serve(t, cluster(3), testToken+" "+team)
+	for _, next := range []string{"", team} {
+		p := open(t, browser, url, wide, high)
+		p.signIn(testToken)
+		p.shows("#locks", "nightly")
+		p.do(chromedp.Click("#locks tr[data-key=nightly] a"))
+		p.shows("#holder", "backup.sh")
+		p.text(`addEventListener("pageshow", (e) => sessionStorage.setItem("revived", e.persisted && document.body.hidden))`)
+		p.do(chromedp.Navigate(url + "?again")) // The browser keeps no page that the same address replaces.
+		p.await("it is live", isLive)
+		p.do(chromedp.Click("#sign-out"))
+		expected := wantsToken
+		if p.await("it wants the API token", wantsToken); next != "" {
+			p.signIn(next)
+			p.shows("#locks", "free-again")
+			expected = isLive + ` && !document.body.hidden`
+		}
+		p.text(`setTimeout(() => history.back())`)
+		p.await("the old page has come from the cache, and shown nothing", `sessionStorage.getItem("revived") === "true"`)
+		p.await("the page follows the sign-out", expected)
+		p.lacks("nightly")
+	}
+}

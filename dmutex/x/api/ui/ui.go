@@ -84,8 +84,8 @@ func contentType(urlPath string) string {
 	case Path, Path + "/":
 		return "text/html; charset=utf-8"
 	case Path + "/app.js", Path + "/clocks.js", Path + "/dom.js", Path + "/draw.js", Path + "/feed.js",
-		Path + "/format.js", Path + "/jobs.js", Path + "/lanes.js", Path + "/record.js", Path + "/search.js",
-		Path + "/timeline.js":
+		Path + "/focus.js", Path + "/format.js", Path + "/jobs.js", Path + "/lanes.js", Path + "/record.js",
+		Path + "/search.js", Path + "/timeline.js":
 		return "text/javascript; charset=utf-8"
 	case Path + "/style.css":
 		return "text/css; charset=utf-8"

@@ -4,7 +4,8 @@ import { Clocks } from "./clocks.js";
 import { cells, make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { Focus } from "./focus.js";
+import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, names, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
 import { Jobs } from "./jobs.js";
 import { arrange } from "./lanes.js";
 import { showLeases, showRuns } from "./record.js";
@@ -30,13 +31,14 @@ const timeline = new Timeline($("timeline"));
 const feed = new Feed({ snapshot, state: showHealth });
 const clocks = new Clocks();
 const jobs = new Jobs($("jobs-part"), feed, clocks);
+const focus = new Focus($("lock-part"), $("lock-title"), $("locks-title"));
 
 let shown = null; // the snapshot on the page
 let shownAt = 0; // when that snapshot came
 let plan = null; // what the timeline shows
 let selected = ""; // the lock that the URL selects
 let refused = ""; // the error with which the agent rejected the selected name
-let selectedRuns = []; // the runs of the selected job
+let selectedJob = null; // its record as a job; null before the response, and undefined after a failure
 let mustReveal = false; // whether the details have yet to scroll into view
 let eventLimit = FEW_EVENTS;
 let announced = ""; // the last announcement for screen readers
@@ -60,23 +62,33 @@ async function openMatch() {
   const [cluster, list] = await Promise.all([feed.get("v1/cluster?cached&" + new URLSearchParams({ limit: MAX_FETCHED, match })), jobs.list(match)]);
   const known = [...(cluster?.locks ?? shown.locks), ...(list?.jobs ?? []), ...(past?.spans?.filter((span) => span.kind === "lease") ?? [])];
   if (match !== searched()) return;
-  mustReveal = true;
-  location.hash = addressOf(bestMatch(known.map(({ name }) => name), match) ?? match);
+  open(addressOf(bestMatch(known.map(({ name }) => name), match) ?? match));
+}
+
+// open selects the lock of an address. If it is selected already, the browser reports no change.
+function open(address) {
+  if (address === addressOf(selected)) {
+    mustReveal = true;
+    focus.enter();
+  }
+  location.hash = address;
 }
 
 function choose() {
   const name = readAddress(feed.visit);
   if (name === selected && shown) return;
+  if (!name) focus.leave();
   selected = name;
   refused = "";
-  selectedRuns = [];
+  selectedJob = null;
   mustReveal = name !== "";
   if (shown) {
     shown = { ...shown, lock: undefined };
     showLocks(shown);
     showTimeline();
     showLock(shown);
-    fetchSelectedRuns();
+    fetchSelectedJob();
+    if (name) focus.enter();
   }
   feed.open(query());
 }
@@ -95,7 +107,8 @@ function snapshot(s) {
     place.in_quorum = s.lock?.quorum.includes(place.name) ?? false;
     place.bypassed = s.lock?.bypassed.includes(place.name) ?? false;
   }
-  const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(leasesOf)) !== JSON.stringify(s.locks.map(leasesOf));
+  const changed = shown?.summary !== s.summary || leasesOf(locksOf(shown)) !== leasesOf(locksOf(s));
+  const hasNewHolder = shown?.lock && s.lock && leasesOf([shown.lock]) !== leasesOf([s.lock]);
   const isBack = !shown || performance.now() - shownAt > EVENTS_INTERVAL; // The page was hidden or disconnected.
   shown = s;
   shownAt = performance.now();
@@ -113,9 +126,12 @@ function snapshot(s) {
   showLock(s);
   if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
   if (isBack || document.hidden) fetchJobs();
+  else if (hasNewHolder) fetchSelectedJob();
 }
 
-const leasesOf = (lock) => lock.holders.map((h) => h.lease_id);
+// locksOf returns all locks of a snapshot. The list lacks the selected one if the search excludes it.
+const locksOf = (s) => (s.lock ? [...s.locks, s.lock] : s.locks);
+const leasesOf = (locks) => locks.flatMap((lock) => lock.holders.map((h) => h.lease_id)).join();
 
 // rowsOf returns the rows of a lock in the table of locks. Its first readers or slots have one each.
 function rowsOf(lock) {
@@ -183,15 +199,23 @@ function showLock(s) {
   const why = refused || (lock ? whyNot(lock) && `${name} ${whyNot(lock)}` : "");
   $("lock-why").hidden = !why;
   setText($("lock-why"), printable(why));
-  const pending = feed.isBusy ? "This lock is not in the list, and other pages keep the agent too busy to query it" : "Querying the members …";
-  const isUnused = lock?.available && !lock.holders.length && !lock.waiting && $("leases").hidden && $("runs").hidden;
-  const unused = isUnused ? "This page knows of no use of this name. If you expected one, check the spelling" : "";
-  setText($("lock-note"), lock || refused ? unused : pending);
+  setText($("lock-note"), lockNote(lock));
   if (lock) showHolders(lock);
   if (lock) showWaiters(lock);
   if (!mustReveal) return;
   $("lock-part").scrollIntoView({ block: "nearest" });
   mustReveal = !lock && !refused && !feed.isBusy; // The section is about to grow.
+}
+
+// lockNote says what the page cannot show about the selected lock.
+function lockNote(lock) {
+  if (refused) return "";
+  if (!lock) return feed.isBusy ? "This lock is not in the list, and other pages keep the agent too busy to query it" : "Querying the members …";
+  if (selectedJob === undefined) return "The jobs could not be read, so any runs under this name are unknown";
+  const isIdle = lock.available && !lock.holders.length && !lock.waiting;
+  if (!isIdle || !selectedJob || selectedJob.name || !$("leases").hidden) return "";
+  return "This page has no record of an earlier lease: " + (whyNoRecord() ||
+    "the members record leases of 2 seconds or more for an hour, and only some if many begin or end together");
 }
 
 // terms fills a description list. It reuses the elements as long as the terms stay the same.
@@ -243,8 +267,16 @@ function showCallers(table, callers, key, name) {
 
 function showWaiters(lock) {
   showCallers($("waiters"), lock.waiters, (w) => String(w.position), (w) => printable(w.host));
+  setText($("waiters-note"), waitersNote(lock));
+}
+
+// waitersNote includes the callers that wait for the next attempt of a job. They are not in the queue of its lock.
+function waitersNote(lock) {
   const more = lock.waiting - lock.waiters.length;
-  setText($("waiters-note"), lock.waiting === 0 && lock.available ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
+  const notes = more > 0 ? [`and ${more} more`] : [];
+  if (selectedJob?.deferred) notes.push("Waiting for the next attempt: " + names(selectedJob.deferred).join(", "));
+  else if (lock.waiting === 0 && lock.available && selectedJob) notes.push(selectedJob.retry ? "No caller is known to wait for the next attempt" : "Nobody waits for it");
+  return notes.join(". ");
 }
 
 function showMembers(s) {
@@ -302,8 +334,8 @@ async function fetchEvents() {
   const mine = ++asked;
   const answer = await feed.get("v1/events?limit=" + eventLimit);
   failed ||= !answer;
-  if (!answer && !past) setText($("events-note"), feed.prefix ? "An API token with a prefix cannot read the events" : "The agent has not sent its events");
-  if (!answer || mine < answered) return;
+  if (mine < answered) return;
+  if (!answer) return setText($("events-note"), feed.prefix ? "An API token with a prefix cannot read the events" : "The latest events could not be read");
   answered = mine;
   past = { ...answer, at: performance.now() };
   sync($("events"), answer.entries, (e) => e.time + e.summary, newEvent, showEvent);
@@ -337,14 +369,14 @@ function showTimeline() {
   const current = feed.kind === "live" && !feed.problem(now);
   plan = arrange({
     history: past && { ...past, age: now - past.at, current: current && now - past.at < HISTORY_LATE },
-    cluster: { locks: shown.locks, age: now - shownAt, current },
+    cluster: { locks: locksOf(shown), age: now - shownAt, current },
     runs: jobs.finishedRuns(),
     selected,
     filter: searched(),
   });
   timeline.show(plan, hostOf(shown.members.map((m) => m.name)), whyNoRecord());
   showLeases($("leases"), plan.locks.find((lane) => lane.name === selected)?.leases ?? [], !whyNoRecord());
-  showRuns($("runs"), selectedRuns, (time) => feed.ageOf(time));
+  showRuns($("runs"), selectedJob?.runs ?? [], (time) => feed.ageOf(time));
 }
 
 function whyNoRecord() {
@@ -359,29 +391,34 @@ function whyNoRecord() {
 // because its title depends on them.
 async function fetchJobs() {
   if (feed.kind !== "live" || !shown) return;
-  if (shown.no_quorum) return jobs.markStale();
-  fetchSelectedRuns();
+  fetchSelectedJob();
+  if (shown.no_quorum) return jobs.markUnreadable();
   await jobs.refresh(searched());
   showHealth();
   showTimeline();
   await jobs.complete(plan?.locks.map((lane) => lane.name) ?? []);
 }
 
-async function fetchSelectedRuns() {
+async function fetchSelectedJob() {
   const name = selected;
-  const runs = name && !refused && (await jobs.runsOf(name));
-  if (!runs || name !== selected) return;
-  selectedRuns = runs;
+  if (!name || refused) return;
+  const job = shown.no_quorum ? undefined : await jobs.read(name);
+  if (name !== selected) return;
+  selectedJob = job;
   showTimeline();
+  showLock(shown);
 }
 
 // ---- Connection state
 
-// withJobs adds the jobs that need attention to the health and the summary of the cluster.
+// withJobs adds the jobs that need attention to the health and the summary of the cluster. The cluster
+// does not count as healthy before its jobs are known. Without a quorum, the summary has the cause already.
 function withJobs(cluster) {
-  if (!jobs.attention) return cluster;
-  const health = cluster.health === "passing" ? "warning" : cluster.health;
-  return { ...cluster, health, summary: `${cluster.summary}; ${jobs.attention}`, advice: [...(cluster.advice ?? []), 'To do: see "dmutex jobs"'] };
+  const attention = [jobs.attention, jobs.isUnreadable && !cluster.no_quorum && "the jobs could not be read"].filter(Boolean);
+  const instead = (health) => (cluster.health === "passing" ? health : cluster.health);
+  if (attention.length === 0) return jobs.isKnown ? cluster : { ...cluster, health: instead("") };
+  const advice = [...(cluster.advice ?? []), 'To do: see "dmutex jobs"'];
+  return { ...cluster, health: instead("warning"), summary: [cluster.summary, ...attention].join("; "), advice };
 }
 
 // showHealth writes the headline, which is the health of the cluster or the reason why it is unknown.
@@ -406,7 +443,7 @@ function showHealth() {
   $("health-more").hidden = !problem;
   $("retry").hidden = problem?.state !== "disconnected";
   if (problem) setText($("health-more"), staleness(problem, now));
-  const health = problem ? "? No answer" : live && healthText(live);
+  const health = problem ? "? No answer" : live?.health && healthText(live);
   document.title = [health, shown && printable(shown.node), "dmutex"].filter(Boolean).join(" · ");
   showLogin();
 }
@@ -494,7 +531,10 @@ $("skip").addEventListener("click", (event) => {
   $("locks-title").focus();
 });
 $("board").addEventListener("click", (event) => {
-  if (event.target.closest("a")?.hash === addressOf(selected)) mustReveal = true; // The URL does not change.
+  if (event.target.closest("a")?.hash === addressOf(selected)) open(addressOf(selected));
+});
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape" && selected && event.target !== $("filter")) $("unchoose").click();
 });
 window.addEventListener("hashchange", choose);
 new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
@@ -504,5 +544,6 @@ setInterval(tick, 250);
 setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
 setInterval(() => document.hidden || fetchJobs(), JOBS_INTERVAL);
-setInterval(() => jobs.isIncomplete && !document.hidden && fetchJobs(), JOBS_INTERVAL / 8); // Each request reads another part.
+// Each request reads another part of an incomplete list.
+setInterval(() => (jobs.isIncomplete || jobs.isUnreadable) && !document.hidden && fetchJobs(), JOBS_INTERVAL / 8);
 choose();

@@ -45,6 +45,9 @@ export class Feed {
       // Without session storage, the user has to enter the token again after a reload.
     }
     document.addEventListener("visibilitychange", () => this.#visibility());
+    // A browser can keep a page that the user has left, with its token, while a later page signs out.
+    window.addEventListener("pagehide", () => this.#leave());
+    window.addEventListener("pageshow", (event) => event.persisted && location.reload());
   }
 
   /** open replaces the query, and polls at once. */
@@ -93,11 +96,12 @@ export class Feed {
     return this.#token !== "";
   }
 
-  /** get returns the decoded response to one request, or null if it fails. */
-  async get(path) {
+  /** get returns the decoded response to one request. If that fails, it returns the answer for the error's code, or null. */
+  async get(path, answers = {}) {
     try {
       const response = await this.#fetch(path, AbortSignal.timeout(ANSWER));
-      return response.ok ? await response.json() : null;
+      const body = await response.json();
+      return response.ok ? body : (answers[body.code] ?? null);
     } catch {
       return null;
     }
@@ -156,14 +160,20 @@ export class Feed {
   // restart loads the page anew, so that nothing of one token can remain for the next: no element, no variable,
   // and no response that is still on its way.
   #restart() {
-    this.#stop();
-    document.body.hidden = true;
+    this.#leave();
     history.replaceState(null, "", location.pathname + location.search);
     try {
       sessionStorage.setItem(VISIT, this.visit + 1);
     } finally {
       location.reload();
     }
+  }
+
+  // leave ends the polls, and hides what they have shown.
+  #leave() {
+    this.#stop();
+    this.kind = "connecting";
+    document.body.hidden = true;
   }
 
   #stop() {

@@ -188,10 +188,18 @@ export function count(n, one, many) {
 export function attemptText(job) {
   const minute = (time) => time.slice(0, 16).replace("T", " ") + " UTC";
   if (job.pause) return `paused since ${minute(job.pause.since)}, until ${job.pause.until ? minute(job.pause.until) : "it is resumed"}`;
-  if (job.miss) return "not started" + (job.miss.detail ? `: ${job.miss.detail}` : "");
+  if (job.miss) return "not started" + reasonText(job.miss);
   const run = job.runs?.[0];
   if (!run) return "unreadable record";
+  if (job.state === "overdue" && run.state === "running") return "still running";
   const ordinary = run.attempt === 1 && ["running", "unconfirmed", "succeeded"].includes(run.state);
   if (ordinary) return job.warning ? 'may skip runs; see "dmutex jobs"' : "";
-  return `attempt ${run.attempt} of ${job.attempts}` + (run.detail ? `: ${run.detail}` : "");
+  const waiting = job.deferred ? `; waiting for the next attempt: ${job.deferred.join(", ")}` : "";
+  return `attempt ${run.attempt} of ${job.attempts}` + reasonText(run) + waiting;
+}
+
+/** reasonText continues the result of a run. Without an API token, the agent omits the reason for a failure. */
+export function reasonText(run) {
+  if (run.detail) return `: ${run.detail}`;
+  return run.state === "failed" ? '; see "dmutex jobs" for the reason' : "";
 }

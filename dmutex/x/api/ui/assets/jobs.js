@@ -6,10 +6,12 @@ import { addressOf } from "./search.js";
 
 const MAX_JOBS = 100; // the number of rows in the table
 const MAX_RUNS = 8; // the number of earlier runs in the record of a job
+const NO_JOBS = { no_storage: { jobs: [] }, permission_denied: { jobs: [] } }; // the errors that mean that there is none to see
 
 /**
  * @typedef {{ host: string, state: string, began: string, took_ms: number, attempt: number, detail?: string }} Run
- * @typedef {{ name: string, state: string, due?: string, runs?: Run[], miss?: Run, pause?: { since: string, until?: string } }} Job
+ * @typedef {{ name: string, state: string, due?: string, retry?: string, deferred?: string[], runs?: Run[], miss?: Run,
+ *   pause?: { since: string, until?: string } }} Job
  * @typedef {{ jobs: Job[], omitted?: number, attention?: string, incomplete?: boolean }} JobList
  */
 
@@ -19,7 +21,7 @@ const MAX_RUNS = 8; // the number of earlier runs in the record of a job
  */
 const isOpen = ({ state }) => state === "running" || state === "unconfirmed";
 
-/** Jobs renders a section of the page, which stays hidden while there is no job. */
+/** Jobs renders a section of the page, which stays hidden while it knows that there is no job. */
 export class Jobs {
   /** The agent's phrase about the jobs that need attention, including those that the search hides. */
   attention = "";
@@ -27,6 +29,10 @@ export class Jobs {
   total = 0;
   /** Whether the agent has yet to read a part of the list. */
   isIncomplete = false;
+  /** Whether the latest request for the list has failed. */
+  isUnreadable = false;
+  /** Whether the agent has ever sent the whole list. */
+  isKnown = false;
   /** @type {Map<string, { runs: Run[], complete: boolean }>} */
   #records = new Map();
   #asked = 0; // the number of requests so far
@@ -52,7 +58,7 @@ export class Jobs {
    * @returns {Promise<JobList | null>}
    */
   list(match) {
-    return this.#feed.get("v1/jobs?cached&" + new URLSearchParams({ limit: String(MAX_JOBS), match }));
+    return this.#feed.get("v1/jobs?cached&" + new URLSearchParams({ limit: String(MAX_JOBS), match }), NO_JOBS);
   }
 
   /**
@@ -64,30 +70,34 @@ export class Jobs {
     const answer = await this.list(match);
     if (mine < this.#answered) return;
     this.#answered = mine;
-    if (!answer) return this.markStale();
+    if (!answer) return this.markUnreadable();
     this.attention = answer.attention ?? "";
     this.total = answer.jobs.length + (answer.omitted ?? 0);
     this.isIncomplete = answer.incomplete ?? false;
+    this.isUnreadable = false;
+    this.isKnown ||= !this.isIncomplete;
     this.#records = new Map(answer.jobs.flatMap(({ name, runs }) => (runs ? [[name, this.#recordWith(name, runs[0])]] : [])));
     sync(this.#section.querySelector("tbody"), answer.jobs, (/** @type {Job} */ job) => job.name, newRow, this.#showRow.bind(this));
     this.#section.hidden = this.total === 0 && !this.isIncomplete;
-    setText(this.#section.querySelector(".note"), noteOf(answer));
+    this.#explain(noteOf(answer));
   }
 
-  /** markStale says that the list could not be refreshed. */
-  markStale() {
-    this.isIncomplete = false;
-    setText(this.#section.querySelector(".note"), "This list may be out of date, because the members did not answer");
+  /** markUnreadable says that the list could not be read. */
+  markUnreadable() {
+    this.isUnreadable = true;
+    this.#section.hidden = false;
+    this.#explain("The jobs could not be read" + (this.total > 0 ? ", so this list may be out of date" : ""));
   }
 
   /**
-   * runsOf returns all recorded runs of a job, with the most recent one first, or undefined after a failure.
+   * read returns a job with all recorded runs, with the most recent one first. It is empty if there is no such
+   * job, and undefined after a failure.
    * @param {string} name
-   * @returns {Promise<Run[] | undefined>}
+   * @returns {Promise<Partial<Job> | undefined>}
    */
-  async runsOf(name) {
-    const answer = await this.#feed.get("v1/jobs?name=" + encodeURIComponent(name));
-    return answer ? (answer.jobs[0]?.runs ?? []) : undefined;
+  async read(name) {
+    const answer = await this.#feed.get("v1/jobs?name=" + encodeURIComponent(name), NO_JOBS);
+    return answer ? (answer.jobs[0] ?? {}) : undefined;
   }
 
   /**
@@ -96,7 +106,7 @@ export class Jobs {
    */
   async complete(names) {
     for (const name of names.filter((other) => this.#records.get(other)?.complete === false)) {
-      const runs = await this.runsOf(name);
+      const runs = (await this.read(name))?.runs;
       if (runs?.length) this.#records.set(name, { runs, complete: true });
     }
   }
@@ -105,6 +115,12 @@ export class Jobs {
   finishedRuns() {
     return [...this.#records].flatMap(([name, { runs }]) => runs.filter((run) => !isOpen(run)).map((run) =>
       ({ name, host: run.host, state: run.state, to: run.took_ms - this.#feed.ageOf(run.began) })));
+  }
+
+  /** @param {string} note */
+  #explain(note) {
+    setText(this.#section.querySelector(".note"), note);
+    this.#section.querySelector(".scroll")?.toggleAttribute("hidden", this.total === 0);
   }
 
   /**

@@ -1,7 +1,7 @@
 // Shows the history of the selected lock: its leases, and its runs if it is a job.
 
 import { cells, setText, sync } from "./dom.js";
-import { ago, duration, kindText, printable } from "./format.js";
+import { ago, duration, kindText, printable, reasonText } from "./format.js";
 
 const MAX_LEASES = 20;
 
@@ -41,7 +41,7 @@ export function showRuns(table, runs, ageOf) {
     label: run.attempt > 1 ? `attempt ${run.attempt}` : "",
     age: ageOf(run.began),
     took: run.state === "unknown" ? undefined : run.took_ms,
-    result: [run.state, run.detail].filter(Boolean).join(": "),
+    result: run.state + reasonText(run),
   })));
 }
 
