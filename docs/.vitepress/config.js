@@ -43,6 +43,7 @@ function rewrite(file) {
 
 // resolve returns the address for a link in a page. Files that are not pages are on GitHub.
 function resolve(page, href) {
+  if (href.startsWith(`${repository}/blob/main/`)) return resolve('README.md', href.split('/blob/main/')[1])
   if (/^(\w+:|#)/.test(href)) return href
   const [path, fragment = ''] = href.split(/(?=#)/)
   const file = posix.join(posix.dirname(page), path)
@@ -98,10 +99,14 @@ const findVue = {
   },
 }
 
-// searchOptions lets a question find its answer in a guide, and a number its exit status. The browser receives
-// the source of each function, so none may use a variable of this file.
+// searchOptions lets a question find its answer in a guide, a number its exit status, and a nickname its
+// subject. The browser receives the source of each function, so none may use a variable of this file.
 const searchOptions = {
-  processTerm: (term) => (/^(a|an|are|can|do|does|how|i|is|my|of|the|to|what|why)$/i.test(term) ? null : term.toLowerCase()),
+  processTerm: (term) => {
+    const word = term.toLowerCase()
+    const nicknames = new Map([['nodejs', 'javascript'], ['js', 'javascript'], ['ts', 'typescript'], ['golang', 'go'], ['k8s', 'kubernetes']])
+    return /^(a|an|are|can|do|does|how|i|is|my|of|the|to|what|why)$/.test(word) ? null : (nicknames.get(word) ?? word)
+  },
   prefix: (term) => !/^\d+$/.test(term),
   fuzzy: (term) => !/^\d+$/.test(term) && 0.2,
   boostDocument: (id, term) => (/^\d+$/.test(term) && id.includes('EXIT-STATUS') ? 4 : id.includes('/internals/') ? 0.5 : 1),

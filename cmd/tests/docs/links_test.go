@@ -31,6 +31,22 @@ func TestRelativeLinksResolve(t *testing.T) {
 	}
 }
 
+// The page of a registry shows the README of a package without the rest of the repository.
+func TestPackagesCanBePublished(t *testing.T) {
+	link := regexp.MustCompile(`(?m)\]\(([^)#][^):]*)\)|^\[.+]: ([^:\n]*)$`)
+	for _, metadata := range []string{"dmutex/contrib/node/package.json", "dmutex/contrib/python/pyproject.toml"} {
+		path := filepath.Join(root, metadata)
+		text, err := os.ReadFile(path)
+		if err != nil || !strings.Contains(string(text), "https://"+self) || strings.Contains(string(text), `"private"`) {
+			t.Errorf("%s must name the repository, and must not be private: %v", metadata, err)
+		}
+		readme, err := os.ReadFile(filepath.Join(filepath.Dir(path), "README.md"))
+		if relative := link.FindAll(readme, -1); relative != nil || err != nil {
+			t.Errorf("the README beside %s has the relative links %q: %v", metadata, relative, err)
+		}
+	}
+}
+
 // ARCHITECTURE.md leads from the algorithm to the code, with links such as `member.grant`.
 func TestLinkedMethodsExist(t *testing.T) {
 	dir := filepath.Join(root, "docs/internals")
