@@ -120,6 +120,7 @@ func testWholeWords(t testing.TB, browser chromium) {
 	url := serve(t, node, "") + "#lock=nightly"
 	for _, width := range []int64{phoneWide, 480, 705, 1024, 1200, wide} {
 		p := open(t, browser, url, width, high)
+		p.unfold()
 		p.shows("#runs", "unconfirmed")
 		p.shows("#jobs", "certificates")
 		if broken := p.text(brokenWords); broken != "" {

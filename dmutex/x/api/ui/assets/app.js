@@ -74,6 +74,12 @@ function open(address) {
   location.hash = address;
 }
 
+// close ends the selection. An empty fragment would scroll to the top.
+function close() {
+  history.pushState(null, "", location.pathname + location.search);
+  choose();
+}
+
 function choose() {
   const name = readAddress(feed.visit);
   if (name === selected && shown) return;
@@ -126,7 +132,7 @@ function snapshot(s) {
   showLock(s);
   if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
   if (isBack || document.hidden) fetchJobs();
-  else if (hasNewHolder) fetchSelectedJob();
+  else if (hasNewHolder && selectedJob?.name) fetchSelectedJob();
 }
 
 // locksOf returns all locks of a snapshot. The list lacks the selected one if the search excludes it.
@@ -399,11 +405,14 @@ async function fetchJobs() {
   await jobs.complete(plan?.locks.map((lane) => lane.name) ?? []);
 }
 
+let jobAskedAt = 0; // when the request for selectedJob began
+
 async function fetchSelectedJob() {
-  const name = selected;
+  const [name, askedAt] = [selected, performance.now()];
   if (!name || refused) return;
   const job = shown.no_quorum ? undefined : await jobs.read(name);
-  if (name !== selected) return;
+  if (name !== selected || askedAt < jobAskedAt) return;
+  jobAskedAt = askedAt;
   selectedJob = job;
   showTimeline();
   showLock(shown);
@@ -534,7 +543,11 @@ $("board").addEventListener("click", (event) => {
   if (event.target.closest("a")?.hash === addressOf(selected)) open(addressOf(selected));
 });
 document.addEventListener("keydown", (event) => {
-  if (event.key === "Escape" && selected && event.target !== $("filter")) $("unchoose").click();
+  if (event.key === "Escape" && selected && !event.target.closest("input")) close();
+});
+$("unchoose").addEventListener("click", (event) => {
+  event.preventDefault();
+  close();
 });
 window.addEventListener("hashchange", choose);
 new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
@@ -544,6 +557,5 @@ setInterval(tick, 250);
 setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
 setInterval(() => document.hidden || fetchJobs(), JOBS_INTERVAL);
-// Each request reads another part of an incomplete list.
-setInterval(() => (jobs.isIncomplete || jobs.isUnreadable) && !document.hidden && fetchJobs(), JOBS_INTERVAL / 8);
+setInterval(() => jobs.wantsMore && !document.hidden && fetchJobs(), JOBS_INTERVAL / 8); // Each request reads another part.
 choose();

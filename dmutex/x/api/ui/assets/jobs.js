@@ -52,6 +52,11 @@ export class Jobs {
     this.#clocks = clocks;
   }
 
+  /** Whether the list lacks something that a further request may bring. */
+  get wantsMore() {
+    return (this.isIncomplete || this.isUnreadable) && this.#answered === this.#asked;
+  }
+
   /**
    * list returns the first jobs that match a search. Those that need attention come first.
    * @param {string} match
@@ -71,7 +76,7 @@ export class Jobs {
     if (mine < this.#answered) return;
     this.#answered = mine;
     if (!answer) return this.markUnreadable();
-    this.attention = answer.attention ?? "";
+    this.attention = answer.attention ?? (answer.incomplete ? this.attention : "");
     this.total = answer.jobs.length + (answer.omitted ?? 0);
     this.isIncomplete = answer.incomplete ?? false;
     this.isUnreadable = false;
