@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/admission"
 	"github.com/treequorum/dmutex/dmutex/internal/backend"
 	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -79,6 +80,8 @@ func (n *Node) underNameOfJob(ctx context.Context, err error, name string) error
 		return backend.CanceledError(ctx, "no majority of the members has answered")
 	case e.Lock != job.NoteLock(name):
 		return err
+	case e.Code == status.CodeOverloaded:
+		return admission.Overloaded(name).WithCause(ctx.Err())
 	case e.Code == status.CodeBusy:
 		return status.CodeBusy.Errorf("job %q is busy: %s is %s; try again", name, e.Host, e.Label).WithCause(ctx.Err())
 	}
