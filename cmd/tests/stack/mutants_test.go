@@ -53,7 +53,7 @@ func mutants() []mutant {
 		{"a deferred caller skips the job", "dmutex/internal/local/jobcall.go", `case response.Deferral != "":`, "case false:"},
 		{"the status ignores the bound for clocks", "dmutex/x/wallclock/wallclock.go", "m.MaxError / 5", "time.Minute"},
 		{"a job tolerates less than the bound", "dmutex/internal/job/decision.go", "d.members.Tolerance()", "d.members.Warning()"},
-		{"a slow node keeps its grants", "node/requester_detector.go", "env.answeredWithin(p, env.timing.grantValidity)", "!env.suspected(p)"},
+		{"a slow node keeps its grants", "node/requester_detector.go", "p.lastEcho().Add(d)", "p.lastReply.Add(d)"},
 		{"retries outlast MaxWait", client + "lock.go", "return elapsed < a.opts.MaxWait", "return true"},
 		{"a removed token is only retired", api + "internal/auth/tokens.go", "for _, c := range added {", `for _, c := range []Caller{{Scope: access.Scope{Role: access.RoleAdmin}}} {`},
 		{"the agent drops the caller's host", api + "lease.go", "request.Host,", `"",`},
