@@ -124,6 +124,9 @@ func firstFinding(t *testing.T, binary string) (started int, finding string) {
 		if strings.HasPrefix(lines.Text(), "=== RUN   TestWholeStack/") {
 			started++
 		}
+		if strings.HasPrefix(lines.Text(), "panic: ") {
+			t.Errorf("the simulation has ended early: %s", lines.Text())
+		}
 		if match := found.FindStringSubmatch(lines.Text()); match != nil {
 			finding = match[1]
 		}
