@@ -36,7 +36,7 @@ test("the handler", async () => {
 
 test("the job", async () => {
   const machines = await Promise.all([1, 2, 3].map(() => output(JOB.replace('"daily"', '"ever"')))); // Midnight may pass.
-  assert.deepEqual(machines.map((text) => text.slice(0, 7)).toSorted(), ["sending", "today's", "today's"]);
+  assert.deepEqual(machines.map((text) => text.slice(0, 7)).toSorted(), ["sending", "the rep", "the rep"]);
   assert.equal(await output(JOB.replace('"report"', '"daily report"')), "sending the report\n");
 });
 

@@ -26,7 +26,7 @@ def test_locks(python):
 
 def test_job(python):
     machines = [python(JOB.replace('"daily"', '"ever"')) for _ in range(3)]  # Midnight may pass.
-    assert sorted(output(m)[:7] for m in machines) == ["sending", "today's", "today's"]
+    assert sorted(output(m)[:7] for m in machines) == ["sending", "the rep", "the rep"]
     assert output(python(JOB.replace('"report"', '"daily report"'))) == "sending the report\n"
 
 
