@@ -240,8 +240,8 @@ func (all *Reports) hasEnded(r *request) bool {
 	return r.report.ID.Counter < l.ID.Counter
 }
 
-// unlisted returns the number of waiters that did not fit into the reports: the requests beyond the longest queue of
-// a member that their own nodes have not reported either, and the further callers of each node.
+// unlisted returns the number of waiters that no report lists. A member truncates its queue of requests, and a
+// node truncates its list of callers. A request that its own node reports is not counted twice.
 func (all *Reports) unlisted(p *part) int {
 	if p.name.Slot() != 0 && !slices.ContainsFunc(p.requests, (*request).isOnlyPlace) {
 		return 0

@@ -51,8 +51,8 @@ func (r *Report) Last() string {
 	return r.List[len(r.List)-1].Name
 }
 
-// After returns the name after which the next page of a node begins. The first page begins just before the
-// prefix, or a little earlier if that place has no valid name.
+// After returns the cursor for the next page of the named node. The first cursor sorts just before the prefix. A
+// cursor must be a valid lock name, so it falls back to the prefix without its last character.
 func (all *Reports) After(name string) string {
 	last, size := utf8.DecodeLastRuneInString(all.Prefix)
 	start := all.Prefix[:len(all.Prefix)-size]
@@ -72,13 +72,13 @@ func (all *Reports) Add(page *node.Report) {
 			return
 		}
 	}
-	list := append(r.List, page.List...)
+	earlier := r.List
 	r.Report = *page
-	r.List = list
 	isBeyond := func(l node.LockReport) bool { return l.Name > all.Prefix && !strings.HasPrefix(l.Name, all.Prefix) }
-	if end := slices.IndexFunc(list, isBeyond); end >= 0 {
-		r.List, r.More = list[:end], false
+	if end := slices.IndexFunc(r.List, isBeyond); end >= 0 {
+		r.List, r.More = r.List[:end], false
 	}
+	r.List = append(earlier, r.List...)
 	r.Pages++
 	r.Complete = !r.More || r.Pages == MaxPages
 	if all.byNode == nil {
