@@ -2,6 +2,7 @@ package ui
 
 import (
 	"embed"
+	"io/fs"
 	"net/http"
 	"path"
 	"strings"
@@ -80,17 +81,17 @@ func AllowsBrowserRequest(r *http.Request) bool {
 
 // contentType returns the media type of the file at a path, or "" if there is no such file.
 func contentType(urlPath string) string {
-	switch urlPath {
-	case Path, Path + "/":
+	if urlPath == Path || urlPath == Path+"/" {
 		return "text/html; charset=utf-8"
-	case Path + "/app.js", Path + "/clocks.js", Path + "/dom.js", Path + "/draw.js", Path + "/feed.js",
-		Path + "/focus.js", Path + "/format.js", Path + "/jobs.js", Path + "/lanes.js", Path + "/record.js",
-		Path + "/search.js", Path + "/timeline.js":
-		return "text/javascript; charset=utf-8"
-	case Path + "/style.css":
-		return "text/css; charset=utf-8"
-	case Path + "/icon.svg":
-		return "image/svg+xml"
 	}
-	return ""
+	name, isBelow := strings.CutPrefix(urlPath, Path+"/")
+	if !isBelow {
+		return ""
+	}
+	if _, err := fs.Stat(assets, "assets/"+name); err != nil {
+		return ""
+	}
+	return map[string]string{
+		".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
+	}[path.Ext(name)]
 }

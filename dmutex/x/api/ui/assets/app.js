@@ -1,14 +1,16 @@
 // Renders the snapshots of the feed, and handles user input.
 
 import { Clocks } from "./clocks.js";
+import { Details } from "./details.js";
 import { cells, make, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
 import { Focus } from "./focus.js";
-import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, isOnAgent, kindText, names, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, UNKNOWN, whyNot } from "./format.js";
 import { Jobs } from "./jobs.js";
 import { arrange } from "./lanes.js";
 import { showLeases, showRuns } from "./record.js";
+import { Requests } from "./requests.js";
 import { addressOf, bestMatch, readAddress } from "./search.js";
 import { Timeline } from "./timeline.js";
 
@@ -23,7 +25,6 @@ const ANNOUNCE_INTERVAL = 3000; // ms
 const EVENTS_INTERVAL = 5000; // ms
 const HISTORY_LATE = 12000; // ms after which the timeline no longer relies on the history
 const JOBS_INTERVAL = 10000; // ms
-const UNKNOWN = "unknown: no quorum";
 
 const $ = (id) => document.getElementById(id);
 const drawing = new Drawing($("tree"));
@@ -31,6 +32,7 @@ const timeline = new Timeline($("timeline"));
 const feed = new Feed({ snapshot, state: showHealth });
 const clocks = new Clocks();
 const jobs = new Jobs($("jobs-part"), feed, clocks);
+const details = new Details($("lock"), clocks);
 const focus = new Focus($("lock-part"), $("lock-title"), $("locks-title"));
 
 let shown = null; // the snapshot on the page
@@ -206,8 +208,7 @@ function showLock(s) {
   $("lock-why").hidden = !why;
   setText($("lock-why"), printable(why));
   setText($("lock-note"), lockNote(lock));
-  if (lock) showHolders(lock);
-  if (lock) showWaiters(lock);
+  if (lock) details.show(lock, selectedJob);
   if (!mustReveal) return;
   $("lock-part").scrollIntoView({ block: "nearest" });
   mustReveal = !lock && !refused && !feed.isBusy; // The section is about to grow.
@@ -224,72 +225,11 @@ function lockNote(lock) {
     "the members record leases of 2 seconds or more for an hour, and only some if many begin or end together");
 }
 
-// terms fills a description list. It reuses the elements as long as the terms stay the same.
-function terms(list, items) {
-  const key = items.map(([term]) => term).join("\n");
-  if (list.dataset.key !== key) {
-    list.dataset.key = key;
-    list.replaceChildren(...items.flatMap(([term]) => [make("dt", "", term), make("dd")]));
-  }
-  items.forEach(([, value, isTime], i) => {
-    const e = list.children[2 * i + 1];
-    e.classList.toggle("first", i === 0);
-    if (isTime) clocks.set(e, value);
-    else clocks.setPlain(e, value);
-  });
-}
-
-// showHolders describes an exclusive holder in full, and lists readers and slots in a table.
-function showHolders(lock) {
-  const listed = lock.holders.length > 1 || lock.holders.some(kindText);
-  showCallers($("holders"), listed ? lock.holders : [], (h) => h.lease_id, holderName);
-  $("holder").hidden = listed;
-  const h = lock.holders[0];
-  if (!h) {
-    terms($("holder"), [["Held by", lock.available ? "nobody" : UNKNOWN]]);
-    return;
-  }
-  terms($("holder"), [
-    ["Held by", holderName(h) + (h.holds ? "" : " is first in line, and may not hold the lock yet")],
-    ["For", h.since_ms, true],
-    ["Label", h.label ? printable(h.label) : "-"],
-    ["Pid", h.pid ? String(h.pid) : "-"],
-    ...(isOnAgent(h) ? [] : [["Agent", printable(h.node)]]),
-    ...(h.token ? [["Fencing token", String(h.token)]] : []),
-  ]);
-}
-
-// showCallers fills a table of holders or waiters, and hides it if it is empty.
-function showCallers(table, callers, key, name) {
-  const update = (row, caller) => {
-    const [node, label, since] = row.cells;
-    setText(node, name(caller));
-    setText(label, callerText(caller) || "-");
-    clocks.set(since, caller.since_ms);
-  };
-  sync(table.tBodies[0], callers, key, () => cells("td", "name", "", "num"), update);
-  table.hidden = callers.length === 0;
-}
-
-function showWaiters(lock) {
-  showCallers($("waiters"), lock.waiters, (w) => String(w.position), (w) => printable(w.host));
-  setText($("waiters-note"), waitersNote(lock));
-}
-
-// waitersNote includes the callers that wait for the next attempt of a job. They are not in the queue of its lock.
-function waitersNote(lock) {
-  const more = lock.waiting - lock.waiters.length;
-  const notes = more > 0 ? [`and ${more} more`] : [];
-  if (selectedJob?.deferred) notes.push("Waiting for the next attempt: " + names(selectedJob.deferred).join(", "));
-  else if (lock.waiting === 0 && lock.available && selectedJob) notes.push(selectedJob.retry ? "No caller is known to wait for the next attempt" : "Nobody waits for it");
-  return notes.join(". ");
-}
-
 function showMembers(s) {
   const places = new Map((s.tree ?? []).map((p) => [p.name, p]));
   const host = hostOf([...places.keys()]);
   const update = (row, m) => {
-    const [name, state, place, trip, details] = row.cells;
+    const [name, state, place, trip, remarks] = row.cells;
     setText(name.firstChild, printable(m.name));
     setText(name.lastChild, m.self ? "this agent" : "");
     const text = stateText(m);
@@ -297,7 +237,7 @@ function showMembers(s) {
     setText(state, text === "down" ? downText(m) : text);
     setText(place, placeOf(places.get(m.name), host));
     setText(trip, m.rtt_ms > 0 ? m.rtt_ms.toFixed(1) + " ms" : "");
-    setText(details, detailsText(m, (time) => feed.ageOf(time)));
+    setText(remarks, detailsText(m, (time) => feed.ageOf(time)));
   };
   const fresh = () => {
     const row = cells("th", "", "", "", "num", "label");
@@ -330,19 +270,17 @@ function speak(now) {
 
 // ---- History
 
-let asked = 0; // the number of requests so far
-let answered = 0; // the latest request that has its response
+const eventRequests = new Requests();
 let failed = false; // whether a request has failed
-let past = null; // that response, and in "at" the time of its arrival
+let past = null; // the latest response, and in "at" the time of its arrival
 
-async function fetchEvents() {
-  if (feed.kind !== "live" || document.hidden) return;
-  const mine = ++asked;
-  const answer = await feed.get("v1/events?limit=" + eventLimit);
+function fetchEvents() {
+  if (feed.kind === "live" && !document.hidden) eventRequests.follow(feed.get("v1/events?limit=" + eventLimit), showEvents);
+}
+
+function showEvents(answer) {
   failed ||= !answer;
-  if (mine < answered) return;
   if (!answer) return setText($("events-note"), feed.prefix ? "An API token with a prefix cannot read the events" : "The latest events could not be read");
-  answered = mine;
   past = { ...answer, at: performance.now() };
   sync($("events"), answer.entries, (e) => e.time + e.summary, newEvent, showEvent);
   setText($("events-note"), answer.entries.length === 0 ? "Nothing happened in the last hour" : "");
@@ -354,9 +292,9 @@ async function fetchEvents() {
 // newEvent returns a line that unfolds to the full text of an event.
 function newEvent() {
   const item = make("li");
-  const details = item.appendChild(make("details"));
-  details.append(make("summary"), make("p"));
-  details.firstChild.append(make("span", "what"), " ", make("span", "label"), " ", make("span", "ago"));
+  const fold = item.appendChild(make("details"));
+  fold.append(make("summary"), make("p"));
+  fold.firstChild.append(make("span", "what"), " ", make("span", "label"), " ", make("span", "ago"));
   return item;
 }
 
@@ -405,17 +343,17 @@ async function fetchJobs() {
   await jobs.complete(plan?.locks.map((lane) => lane.name) ?? []);
 }
 
-let jobAskedAt = 0; // when the request for selectedJob began
+const jobRequests = new Requests();
 
-async function fetchSelectedJob() {
-  const [name, askedAt] = [selected, performance.now()];
+function fetchSelectedJob() {
+  const name = selected;
   if (!name || refused) return;
-  const job = shown.no_quorum ? undefined : await jobs.read(name);
-  if (name !== selected || askedAt < jobAskedAt) return;
-  jobAskedAt = askedAt;
-  selectedJob = job;
-  showTimeline();
-  showLock(shown);
+  jobRequests.follow(shown.no_quorum ? undefined : jobs.read(name), (job) => {
+    if (name !== selected) return;
+    selectedJob = job;
+    showTimeline();
+    showLock(shown);
+  });
 }
 
 // ---- Connection state

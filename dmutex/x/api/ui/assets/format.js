@@ -1,5 +1,8 @@
 // Formats the status model in the same words as "dmutex locks", "members" and "status".
 
+/** UNKNOWN stands for the holder of a lock that cannot be inspected. */
+export const UNKNOWN = "unknown: no quorum";
+
 /** printable replaces the invisible characters in untrusted text by escape sequences. */
 export function printable(text) {
   return String(text).replace(/[^\p{L}\p{M}\p{N}\p{P}\p{S}\p{Zs}]/gu, (c) => {

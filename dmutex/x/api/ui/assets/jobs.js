@@ -2,6 +2,7 @@
 
 import { cells, make, setText, sync } from "./dom.js";
 import { ago, attemptText, count, dueText, duration, printable } from "./format.js";
+import { Requests } from "./requests.js";
 import { addressOf } from "./search.js";
 
 const MAX_JOBS = 100; // the number of rows in the table
@@ -35,8 +36,7 @@ export class Jobs {
   isKnown = false;
   /** @type {Map<string, { runs: Run[], complete: boolean }>} */
   #records = new Map();
-  #asked = 0; // the number of requests so far
-  #answered = 0; // the latest request that has its response
+  #requests = new Requests();
   #section;
   #feed;
   #clocks;
@@ -54,7 +54,7 @@ export class Jobs {
 
   /** Whether the list lacks something that a further request may bring. */
   get wantsMore() {
-    return (this.isIncomplete || this.isUnreadable) && this.#answered === this.#asked;
+    return (this.isIncomplete || this.isUnreadable) && this.#requests.isIdle;
   }
 
   /**
@@ -70,11 +70,12 @@ export class Jobs {
    * refresh fetches and shows the list.
    * @param {string} match
    */
-  async refresh(match) {
-    const mine = ++this.#asked;
-    const answer = await this.list(match);
-    if (mine < this.#answered) return;
-    this.#answered = mine;
+  refresh(match) {
+    return this.#requests.follow(this.list(match), (answer) => this.#show(answer));
+  }
+
+  /** @param {JobList | null} answer */
+  #show(answer) {
     if (!answer) return this.markUnreadable();
     this.attention = answer.attention ?? (answer.incomplete ? this.attention : "");
     this.total = answer.jobs.length + (answer.omitted ?? 0);
