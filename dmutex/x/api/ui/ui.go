@@ -92,6 +92,8 @@ func contentType(urlPath string) string {
 		return ""
 	}
 	return map[string]string{
-		".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
+		".js":  "text/javascript; charset=utf-8",
+		".css": "text/css; charset=utf-8",
+		".svg": "image/svg+xml",
 	}[path.Ext(name)]
 }
