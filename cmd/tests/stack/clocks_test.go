@@ -4,6 +4,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 	_ "time/tzdata" // The machine may have no time zones.
@@ -115,11 +116,29 @@ func (sim *simulation) expirySlack() (early, late time.Duration) {
 // A job with a long period must still remember its runs, and values with a TTL must be gone.
 func (sim *simulation) letDaysPass() {
 	sim.notef("PHASE nine days pass")
-	sim.advanceWalls(9 * day)
 	c := sim.callers[1]
 	c.patience = 20 * ttl
 	c.start()
 	defer c.client.Close()
+	const lasting = "job whose success has a short period"
+	runs := func(period string, result error) (began, recorded bool) {
+		_ = c.call("runs "+lasting, func(ctx context.Context) error {
+			schedule := dmutex.Schedule{Period: period, Attempts: 3, RetryDelay: -1}
+			_, err := c.locks.Mutex(lasting).DoOnce(ctx, schedule, func(context.Context, *dmutex.Lease) error {
+				began = true
+				return result
+			})
+			recorded = began && errors.Is(err, result)
+			return err
+		})
+		return began, recorded
+	}
+	_, hasFailed := runs("ever", errors.New("the job has failed"))
+	_, hasSucceeded := runs("hourly UTC", nil)
+	sim.advanceWalls(9 * day)
+	if again, _ := runs("ever", nil); again && hasFailed && hasSucceeded {
+		c.foundf("jobs: a short period shortens the life of a record", "%s", lasting)
+	}
 	for _, text := range sim.twoPeriods() {
 		c.askForJob(twoPeriodJob, text, 2)
 	}
