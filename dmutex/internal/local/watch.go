@@ -160,6 +160,8 @@ type watchState struct {
 // isKnown reports whether the state has holders, as opposed to an error.
 func (s *watchState) isKnown() bool { return s != nil && s.noQuorum == nil && s.busy == nil }
 
+func (s *watchState) lacksQuorum() bool { return s != nil && s.noQuorum != nil }
+
 // result returns a copy of the state for one caller, with the holders' times as of now. It must not
 // be called in a step.
 func (s *watchState) result(now node.Instant) ([]status.Holder, error) {
@@ -296,7 +298,11 @@ func (l *loop) notifyWatchers() {
 		if sameHolders || state == watched.latest {
 			continue
 		}
+		isSameOutage := state.lacksQuorum() && watched.latest.lacksQuorum()
 		watched.latest = state
+		if isSameOutage { // Only a new watcher learns which members are missing now.
+			continue
+		}
 		for w := range watched.watchers {
 			w.put(state)
 		}

@@ -120,6 +120,26 @@ func TestWatchReportsAMissingQuorumOnceAndContinues(t *testing.T) {
 	})
 }
 
+func TestNewWatcherLearnsThePresentCauseOfAMissingQuorum(t *testing.T) {
+	rig.Run(t, rig.Options{Steps: rig.ThreeAndTwo}, func(t *testing.T, cl *rig.Cluster) {
+		f := rig.Follow(t.Context(), cl.At("a"), "l")
+		f.Want(t, "")
+		cl.Do("kill bc, wait")
+		testutil.Receive(t, f)
+		for _, phase := range []struct{ steps, want string }{
+			{"run b abc", "the startup of b"},
+			{"kill b, wait", "no answer from b, c"},
+		} {
+			cl.Do(phase.steps)
+			_, err := proxy.Of(cl.At("a")).AwaitHolders(t.Context(), "l", 0, anyHolders)
+			rig.WantError(t, err, dmutex.ErrNoQuorum, phase.want)
+		}
+		if len(f) > 0 {
+			t.Errorf("the first watcher got a second error: %q", <-f)
+		}
+	})
+}
+
 func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 	rig.Run(t, rig.Options{Steps: "found a a, wait"}, func(t *testing.T, cl *rig.Cluster) {
 		a := cl.At("a")
