@@ -16,6 +16,9 @@ import (
 // ErrorOf returns the code and the details with which the server reports an error.
 func ErrorOf(err error) *status.Error {
 	if failure, ok := errors.AsType[*status.Error](err); ok && failure.Code != status.CodeCanceled {
+		if failure.Message == string(status.CodeClosed) { // A closed node returns only the code.
+			return errClosing()
+		}
 		return failure
 	}
 	code := status.CodeInternal

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,6 +112,19 @@ func TestLongPollDoesNotWaitWhileTheAgentDrains(t *testing.T) {
 			t.Error(err)
 		}
 		c.start()
+	})
+}
+
+func TestCallsAtAClosedNodeSayThatTheAgentStops(t *testing.T) {
+	inCluster(t, clusterOptions{members: 3}, func(t *testing.T, c *cluster) {
+		if err := c.closeNode(); err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{locksPath + "x/holders", locksPath + "x/value", "/v1/cluster"} {
+			if _, body := c.get(path); !strings.Contains(body, "the agent is shutting down") {
+				t.Errorf("%s: %s", path, body)
+			}
+		}
 	})
 }
 
