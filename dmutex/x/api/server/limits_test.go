@@ -129,7 +129,8 @@ func TestDocumentStatesTheLimits(t *testing.T) {
 		"only the last %v leases": maxEnded, "| %v holders and waiters": MaxLeases, "The default is %v.": DefaultLimit,
 		"up to %v ms ago": cacheTime.Milliseconds(), "| %v different locks": maxCached, "integer, 1 to %v |": MaxLimit,
 		"more than %v s to arrive": bodyTimeout.Seconds(), "members, for %v s at most": inspectTimeout.Seconds(),
-		"can take %v ms": blindCheckInterval.Milliseconds(), "more than %v bytes": fmt.Sprintf("%d,%03d", maxBodyBytes/1000, maxBodyBytes%1000),
+		"can take %v ms": blindCheckInterval.Milliseconds(), "| %v bytes, or": fmt.Sprintf("%d,%03d", maxBodyBytes/1000, maxBodyBytes%1000),
+		"or %v MiB for `POST /v1/renew`": maxRenewAllBytes >> 20,
 	} {
 		if phrase := fmt.Sprintf(format, limit); !strings.Contains(text, phrase) {
 			t.Errorf("HTTP-REFERENCE.md does not say %q", phrase)

@@ -173,8 +173,8 @@ class Client:
     def watch(self, name: str) -> Iterator[list[Holder]]:
         """Yield the holders of a lock now, and after each change. The list is empty if it is free.
 
-        The result is a hint, and never a right to act. While no agent is available, the iterator
-        blocks and retries.
+        The result is a hint, and never a right to act. While the agent or its quorum is missing,
+        the iterator blocks and retries, unless no agent has ever responded.
         """
         agents = self._agents()
         index = ""
