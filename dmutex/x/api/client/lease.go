@@ -55,7 +55,7 @@ type Lease struct {
 
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
-	releases atomic.Bool   // The write in progress has asked the agent to release the lock.
+	releases atomic.Int32  // How far a write has come that releases the lock.
 
 	mu          sync.Mutex
 	deadline    time.Duration
@@ -172,14 +172,14 @@ func (l *Lease) expire() {
 	l.checkDeadline()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ctx.Err() == nil {
+	if l.ctx.Err() == nil && l.releases.Load() != releaseSeen {
 		l.expiry.Reset(l.deadline - l.client.cfg.Clock())
 	}
 }
 
-// checkDeadline ends the lease if its deadline has passed.
+// checkDeadline ends the lease if its deadline has passed, unless a write has released the lock in time.
 func (l *Lease) checkDeadline() {
-	if !l.supervised && l.untilDeadline() <= 0 {
+	if !l.supervised && l.untilDeadline() <= 0 && l.releases.Load() != releaseSeen {
 		l.lose(&status.Error{
 			Code:    status.CodeLost,
 			Reason:  status.ReasonExpired,

@@ -326,6 +326,18 @@ func TestValuesAndJobsAreUsedUnderALease(t *testing.T) {
 			25 A x/watch ... -> not_held reason:"released"
 			50 ended: dmutex: lock was unlocked
 			50 = <nil>`},
+		{"the deadline does not end the wait for the response after that release", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
+			_, err := l.SetValue(l.Context(), Write{Release: true})
+			sc.returns(err)
+		}), `
+			0 A x/acquire ... -> lease valid_ms:2000,ttl_ms:3000
+			0 A PUT x/value ... -> after 9000 ok data:"",released:true
+			25 A x/watch ... -> not_held reason:"released"
+			9000 ended: dmutex: lock was unlocked
+			9000 = <nil>`},
+		{"a copy of such a write reports no loss", one, setValue(Write{Data: []byte("42")}), acquired + `
+			0 A PUT x/value ... -> not_held reason:"released"
+			0 =  out_of_order`},
 		{"a renewal reports that release if the write's response is lost", one, hold(Options{}, func(sc *scriptedClient, l *Lease) {
 			_, _ = l.SetValue(l.Context(), Write{Release: true})
 			sc.sleepUntil(100)

@@ -168,7 +168,25 @@ func (l *Lease) sendInOrder(ctx context.Context, request *http.Request, result a
 	l.sequence++
 	request.Header.Set(wire.SecretHeader, l.secret)
 	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
-	l.releases.Store(request.Header.Get(wire.PreferHeader) == wire.PreferRelease)
-	defer l.releases.Store(false)
-	return l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
+	asks := request.Header.Get(wire.PreferHeader) == wire.PreferRelease && l.releases.CompareAndSwap(0, releaseAsked)
+	err := l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
+	if asks && l.isReleasedByWrite(err) { // net/http has sent the write again, because its connection broke.
+		err = status.CodeOutOfOrder.Errorf("the response to this write was lost: read to see whether it took effect")
+	}
+	if asks && !l.releases.CompareAndSwap(releaseAsked, 0) {
+		l.Abandon()
+	}
+	return err
+}
+
+// These are the values of Lease.releases, apart from zero.
+const (
+	releaseAsked = iota + 1 // The write in progress has asked the agent to release the lock.
+	releaseSeen             // Another response has shown that the agent has done so.
+)
+
+// isReleasedByWrite reports whether an error only shows the release that the write in progress has asked for.
+func (l *Lease) isReleasedByWrite(err error) bool {
+	return reasonOf(err) == status.ReasonReleased &&
+		(l.releases.CompareAndSwap(releaseAsked, releaseSeen) || l.releases.Load() == releaseSeen)
 }
