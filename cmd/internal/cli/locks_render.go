@@ -35,7 +35,7 @@ func annotatedLocks(c *status.Cluster, text string) string {
 	switch {
 	case len(c.Locks) == 0 && c.NoQuorum:
 		text = "the holders of locks are unknown: no quorum\n"
-	case len(c.Locks) == 0:
+	case len(c.Locks) == 0 && !c.Truncated:
 		text = "no lock has a holder or a waiter\n"
 	case c.NoQuorum:
 		text += "the holders of other locks are unknown: no quorum\n"

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +31,7 @@ type fakeNode struct {
 	mu     sync.Mutex
 	locks  []status.Lock
 	looks  atomic.Int64 // calls of Inspect
+	reads  int          // the number of locks that Inspect reads at most, or zero
 	slow   bool         // Inspect waits for the end of its context
 	forces []string     // what Force was given
 
@@ -46,13 +49,18 @@ func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
 
 func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
-func (n *fakeNode) Inspect(ctx context.Context, lock, _ string) (status.Cluster, error) {
+func (n *fakeNode) Inspect(ctx context.Context, lock, prefix string) (status.Cluster, error) {
 	n.looks.Add(1)
 	if n.slow {
 		<-ctx.Done()
 	}
 	_, err := n.InspectLock(ctx, lock)
-	return status.Cluster{Node: n.Status(), Tree: []status.TreeMember{}, Locks: append([]status.Lock{}, n.locks...)}, err
+	c := status.Cluster{Node: n.Status(), Tree: []status.TreeMember{}, Locks: append([]status.Lock{}, n.locks...), OKToStop: prefix == ""}
+	c.Locks = slices.DeleteFunc(c.Locks, func(l status.Lock) bool { return !strings.HasPrefix(l.Name, prefix) })
+	if c.Truncated = n.reads > 0 && len(c.Locks) > n.reads; c.Truncated {
+		c.Locks = c.Locks[:n.reads]
+	}
+	return c, err
 }
 
 func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]status.Holder) bool) ([]status.Holder, error) {

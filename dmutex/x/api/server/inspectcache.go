@@ -24,8 +24,11 @@ type inspectionCache struct {
 	node proxy.Queries
 
 	mu     sync.Mutex
-	byLock map[string]*inspection
+	latest map[subject]*inspection
 }
+
+// subject holds the arguments of Node.Inspect.
+type subject struct{ lock, prefix string }
 
 // inspection is a call of Node.Inspect that is in progress or has finished recently.
 type inspection struct {
@@ -36,20 +39,20 @@ type inspection struct {
 }
 
 func newInspectionCache(node proxy.Queries) *inspectionCache {
-	return &inspectionCache{node: node, byLock: make(map[string]*inspection)}
+	return &inspectionCache{node: node, latest: make(map[subject]*inspection)}
 }
 
 // inspect is like Node.Inspect, but may return a recent result. The caller must not modify it. The
 // inspection is not canceled with ctx, because other requests may be waiting for it.
-func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Cluster, error) {
-	in, isNew, err := c.find(lock)
+func (c *inspectionCache) inspect(ctx context.Context, of subject) (status.Cluster, error) {
+	in, isNew, err := c.find(of)
 	if err != nil {
 		return status.Cluster{}, err
 	}
 	if isNew {
 		ctx, cancel := withOnlyTimeout(ctx, inspectTimeout)
 		defer cancel()
-		in.cluster, in.err = c.node.Inspect(ctx, lock, "")
+		in.cluster, in.err = c.node.Inspect(ctx, of.lock, of.prefix)
 		c.mu.Lock()
 		in.expires = time.Now().Add(cacheTime)
 		c.mu.Unlock()
@@ -59,22 +62,22 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 	return in.cluster, in.err
 }
 
-// find returns the current inspection for a lock. If isNew is set, the caller has to call
+// find returns the current inspection of a subject. If isNew is set, the caller has to call
 // Node.Inspect and store the result.
-func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err error) {
+func (c *inspectionCache) find(of subject) (in *inspection, isNew bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.byLock, func(_ string, in *inspection) bool {
+	maps.DeleteFunc(c.latest, func(_ subject, in *inspection) bool {
 		return !in.expires.IsZero() && !time.Now().Before(in.expires)
 	})
-	if in := c.byLock[lock]; in != nil {
+	if in := c.latest[of]; in != nil {
 		return in, false, nil
 	}
-	if lock != "" && len(c.byLock) >= maxCached {
+	if of != (subject{}) && len(c.latest) >= maxCached {
 		return nil, false, status.CodeOverloaded.Errorf(
 			"status pages already show %d different locks of this agent: choose one of those locks, or none",
 			maxCached)
 	}
-	c.byLock[lock] = &inspection{done: make(chan struct{})}
-	return c.byLock[lock], true, nil
+	c.latest[of] = &inspection{done: make(chan struct{})}
+	return c.latest[of], true, nil
 }

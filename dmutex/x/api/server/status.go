@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -108,12 +109,7 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	if err != nil {
 		return status.Cluster{}, err
 	}
-	var cluster status.Cluster
-	if query.Has("cached") {
-		cluster, err = s.inspectCached(ctx, query.Get("lock"))
-	} else {
-		cluster, err = s.cfg.Node.Inspect(ctx, query.Get("lock"), query.Get("prefix"))
-	}
+	cluster, err := s.inspect(ctx, query)
 	if s.addRefusal(&cluster.Node) {
 		cluster.Available = false
 		problem.Assess(&cluster)
@@ -129,14 +125,37 @@ func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (st
 	return cluster, err
 }
 
+// inspect reads the locks that a request selects, and perhaps others. The cache serves all prefixes with one
+// inspection, and a prefix in the API token must not affect ok_to_stop. These prefixes therefore get their own
+// inspection only if the first one has missed locks.
+func (s *Server) inspect(ctx context.Context, query url.Values) (status.Cluster, error) {
+	first := subject{lock: query.Get("lock"), prefix: query.Get("prefix")}
+	read := func(ctx context.Context, of subject) (status.Cluster, error) {
+		return s.cfg.Node.Inspect(ctx, of.lock, of.prefix)
+	}
+	if query.Has("cached") {
+		read, first.prefix = s.inspectCached, ""
+	}
+	cluster, err := read(ctx, first)
+	prefix, _ := commonNames(query.Get("prefix"), auth.CallerOf(ctx).Scope.Prefix)
+	if err != nil || !cluster.Truncated || prefix == first.prefix {
+		return cluster, err
+	}
+	if own, err := read(ctx, subject{prefix: prefix}); err == nil && !own.NoQuorum { // Otherwise it stays truncated.
+		cluster.Locks, cluster.Truncated = own.Locks, own.Truncated
+	}
+	return cluster, nil
+}
+
 // inspectCached inspects the cluster through the cache, within the share of the caller.
-func (s *Server) inspectCached(ctx context.Context, lock string) (status.Cluster, error) {
-	free, err := s.pools.cached.Take(share.Claim{Prefix: auth.CallerOf(ctx).Share(), Lock: lock, Units: 1})
+func (s *Server) inspectCached(ctx context.Context, of subject) (status.Cluster, error) {
+	claim := share.Claim{Prefix: auth.CallerOf(ctx).Share(), Lock: fmt.Sprintf("%q", of), Units: 1}
+	free, err := s.pools.cached.Take(claim)
 	if err != nil {
 		return status.Cluster{}, err
 	}
 	defer free()
-	return s.cache.inspect(ctx, lock)
+	return s.cache.inspect(ctx, of)
 }
 
 // getHistory serves GET /v1/events.

@@ -112,6 +112,23 @@ func TestRequestForAllLocksNamesTheRightPath(t *testing.T) {
 	})
 }
 
+func TestOtherLocksDoNotHideThoseOfAPrefix(t *testing.T) {
+	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
+		global, limited := tokensOf("", "1")[0], tokensOf("z/", "2")[0]
+		s.server.SetTokens(global, limited)
+		s.node.reads, s.node.locks = 2, []status.Lock{{Name: "a"}, {Name: "za"}, {Name: "zb"}, {Name: "z/1"}}
+		for _, query := range []string{"", "cached&"} {
+			for prefix, token := range map[string]string{"z/": global, "z": limited, "": limited} {
+				path := "/v1/cluster?" + query + "prefix=" + prefix
+				_, body := s.listener.raw(get(path, "Authorization: Bearer "+token))
+				if !strings.Contains(body, `"z/1"`) || strings.Contains(body, "truncated") {
+					t.Errorf("%s: %s", path, body)
+				}
+			}
+		}
+	})
+}
+
 func TestCachedRequestsShareAnInspection(t *testing.T) {
 	withFakeNode(t, func(t *testing.T, s *stubbedServer) {
 		wantInspections := func(path string, want int64) {
