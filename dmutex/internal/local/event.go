@@ -7,12 +7,14 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/internal/config"
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/internal/job"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/logging"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
@@ -122,8 +124,13 @@ func (em *emitter) notice(message string) {
 	em.emit(Event{Kind: status.EventNotice, Message: message})
 }
 
-// emit sets the time of an event and delivers it.
+// emit sets the time of an event and delivers it. No user knows the lock of a job's note, so only its warnings
+// are delivered, under the name of the job.
 func (em *emitter) emit(e Event) {
+	var isOfNote bool
+	if e.Lock, isOfNote = strings.CutPrefix(e.Lock, job.NoteMark); isOfNote && !isForOperators(e.Kind) {
+		return
+	}
 	e.Time = time.Now()
 	level := levelOf(e.Kind)
 	if errors.Is(e.Err, ErrReplaced) {

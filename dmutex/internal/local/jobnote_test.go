@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -204,6 +205,22 @@ func TestListHasEachJobOnceWithItsNote(t *testing.T) {
 func TestNoUserHasTheLockOfANote(t *testing.T) {
 	withMembers(t, func(t *testing.T, cl *rig.Cluster) {
 		rig.WantError(t, rig.ErrorOf(cl.At("a").Mutex("\uFDD0job").Lock(t.Context())), dmutex.ErrInvalid, "reserved")
+	})
+}
+
+func TestNoEventNamesTheLockOfANote(t *testing.T) {
+	withMembers(t, func(t *testing.T, cl *rig.Cluster) {
+		var events atomic.Int64
+		proxy.Of(cl.At("a")).Subscribe(func(e status.Event) {
+			if events.Add(1); strings.Contains(e.Lock, "\uFDD0") {
+				t.Errorf("got the event %+v", e)
+			}
+		})
+		miss(cl, "a", "daily")
+		pauseJob(cl, "a", "job", 0)
+		if events.Load() == 0 {
+			t.Error("the job's own lock has no events")
+		}
 	})
 }
 
