@@ -5,6 +5,7 @@ package ui_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"net/http"
 	"strings"
 	"testing"
@@ -203,4 +204,24 @@ func testFocusFollows(t testing.TB, browser chromium) {
 	openFrom("#filter")
 	p.keys(kb.Escape)
 	returnsTo("#filter")
+}
+
+// The focus keeps its place while rows move or disappear.
+func testFocusOutlastsChanges(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.manyLocks(10)
+	for i := range 9 {
+		node.happened(wire.HistoryEntry{Summary: fmt.Sprint("event ", i)})
+	}
+	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
+	p.await("the details of the address have the focus", focused+`.id === "lock-title"`)
+	p.text(`document.querySelector('#locks tr[data-key="zone/0005"] a').focus()`)
+	node.change(func(s *status.Cluster) { slices.Reverse(s.Locks) })
+	p.shows("#locks tbody tr:first-child", "zone/0009")
+	p.await("the lock has kept the focus", focused+`.innerText === "zone/0005"`)
+	node.change(func(s *status.Cluster) { s.Locks = slices.Delete(s.Locks, 4, 5) })
+	p.await("the next lock has the focus", focused+`.innerText === "zone/0004"`)
+	p.text(`document.querySelector("#more").focus()`)
+	p.keys(kb.Enter)
+	p.await("the events have the focus", `document.querySelector("#more").hidden && `+focused+`.matches("#events summary")`)
 }

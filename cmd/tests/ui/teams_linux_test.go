@@ -114,3 +114,29 @@ func testBackAfterSignOut(t testing.TB, browser chromium) {
 		p.lacks("nightly")
 	}
 }
+
+// A duplicated tab has a copy of the token.
+func testSignOutOfAllTabs(t testing.TB, browser chromium) {
+	url := serve(t, cluster(3), testToken)
+	var tabs []*tab
+	for range 2 {
+		p := open(t, browser, url, wide, high)
+		p.signIn(testToken)
+		p.shows("#locks", "nightly")
+		tabs = append(tabs, p)
+	}
+	tabs[1].do(chromedp.Click("#sign-out"))
+	tabs[0].await("the other tab has no token", `!document.querySelector("#login").hidden && !sessionStorage.getItem("dmutex-token")`)
+	tabs[0].lacks("nightly")
+}
+
+// The agent may revoke a token while its page is not open.
+func testRejectedTokenLeavesNoName(t testing.TB, browser chromium) {
+	p := open(t, browser, serve(t, cluster(3), testToken)+"#lock=nightly", wide, high)
+	p.signIn(testToken)
+	p.shows("#holder", "backup.sh")
+	p.text(`sessionStorage.setItem("dmutex-token", ` + quote(wrongToken) + `)`)
+	p.do(chromedp.Reload())
+	p.shows("#login-text", "rejects this API token")
+	p.lacks("nightly")
+}

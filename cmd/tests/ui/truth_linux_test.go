@@ -57,6 +57,44 @@ func testNoRecord(t testing.TB, browser chromium) {
 	}
 }
 
+// Neither a search nor a click makes old data look current.
+func testSilentAgent(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.manyLocks(20)
+	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
+	p.find("zzz")
+	p.shows("#locks-note", "No lock in use has “zzz”")
+	p.do(chromedp.Click("#unchoose"))
+	p.shows("#timeline-note", "matches the search")
+	p.text(`(window.fetch = () => new Promise(() => {}), document.querySelector("#filter").value = "", 0)`)
+	p.await("the agent is silent", `document.title.startsWith("? No answer")`)
+	p.text(`(window.titles = "", new MutationObserver(() => titles += document.title).observe(document.head, {childList: true, subtree: true}))`)
+	p.text(`location.hash = "#lock=nightly"`)
+	p.await("it has given up", `document.body.dataset.feed === "disconnected"`)
+	p.lacks("Nobody holds")
+	if titles := p.text("titles"); strings.Contains(titles, "Healthy") || strings.Contains(titles, "Warning") {
+		t.Errorf("the titles were %s", titles)
+	}
+}
+
+// The details say what "dmutex locks NAME" says.
+func testDetailsOmitNothing(t testing.TB, browser chromium) {
+	node := cluster(3)
+	miss := status.JobRun{Host: "n2", State: status.JobFailed, Detail: "no such program", Began: time.Now()}
+	node.setJobs(status.Job{Name: "missed", State: status.JobFailed, Miss: miss},
+		status.Job{Name: "paused", State: status.JobPaused, Pause: status.JobPause{Since: time.Now()}},
+		status.Job{Name: "late", State: status.JobOverdue, Runs: node.jobs[0].Runs})
+	node.change(func(s *status.Cluster) { s.Locks[0].Missing = []string{"n3"} })
+	p := open(t, browser, serve(t, node, "")+"#lock="+node.shows.Locks[0].Name, wide, high)
+	p.shows("#waiters-note", "Any waiters on n3 are unknown")
+	p.lacks("Nobody waits")
+	for name, want := range map[string]string{"missed": "not started: no such program", "paused": "until it is resumed", "late": "is overdue"} {
+		p.do(chromedp.Click("#jobs tr[data-key=" + name + "] a"))
+		p.shows("#lock-note", want)
+	}
+	p.shows("#jobs tr[data-key=paused]", "when resumed")
+}
+
 // The page lists waiters in the order of their service, and says of jobs what "dmutex jobs" says.
 func TestWaitersAndJobsOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
@@ -90,7 +128,7 @@ func TestWaitersAndJobsOfAgents(t *testing.T) {
 const brokenWords = `(() => {
 	const found = [...document.querySelectorAll("section, .scroll:has(table)")].filter((e) => e.scrollWidth > e.clientWidth + 1).map((e) => e.id || e.ariaLabel);
 	for (const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT); texts.nextNode(); ) {
-		for (const word of texts.currentNode.data.matchAll(/(?<!\S)\w{2,12}(?=[:;,]?(\s|$))/g)) {
+		for (const word of texts.currentNode.data.matchAll(/(?<![^\s./])[a-z]{2,12}(?=[:;,]?([\s./]|$))/gi)) {
 			const range = new Range();
 			range.setStart(texts.currentNode, word.index);
 			range.setEnd(texts.currentNode, word.index + word[0].length);
@@ -115,6 +153,11 @@ func testWholeWords(t testing.TB, browser chromium) {
 	node.setJobs(all...)
 	node.change(func(s *status.Cluster) {
 		s.Locks = cluster(3).shows.Locks
+		s.Locks = append(s.Locks, status.Lock{
+			Name: "production/payments/ledger_schema_migration", Available: true, Waiting: 2,
+			Holders: []status.Holder{{Host: "ip-10-120-33-214.eu-central-1.compute.internal", Node: "n2", Label: "deploy.sh", Holds: true}},
+			Waiters: []status.Waiter{{Host: "buildserver02.frankfurt.example.net"}, {Host: "buildserver03.frankfurt.example.net"}},
+		})
 		s.Locks[1].Waiters[0].Host, s.Locks[1].Waiters[0].Label = host, detail
 	})
 	url := serve(t, node, "") + "#lock=nightly"

@@ -2,11 +2,11 @@
 
 import { Clocks } from "./clocks.js";
 import { Details } from "./details.js";
-import { cells, make, setText, sync } from "./dom.js";
+import { cells, make, setName, setText, sync } from "./dom.js";
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
 import { Focus } from "./focus.js";
-import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, UNKNOWN, whyNot } from "./format.js";
+import { ago, callerText, configurationText, count, detailsText, healthText, holderName, hostOf, jobText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, UNKNOWN, whyNot } from "./format.js";
 import { Jobs } from "./jobs.js";
 import { arrange } from "./lanes.js";
 import { showLeases, showRuns } from "./record.js";
@@ -29,7 +29,7 @@ const JOBS_INTERVAL = 10000; // ms
 const $ = (id) => document.getElementById(id);
 const drawing = new Drawing($("tree"));
 const timeline = new Timeline($("timeline"));
-const feed = new Feed({ snapshot, state: showHealth });
+const feed = new Feed({ snapshot, state: showHealth, forget: () => (selected = "") });
 const clocks = new Clocks();
 const jobs = new Jobs($("jobs-part"), feed, clocks);
 const details = new Details($("lock"), clocks);
@@ -118,6 +118,7 @@ function snapshot(s) {
   const changed = shown?.summary !== s.summary || leasesOf(locksOf(shown)) !== leasesOf(locksOf(s));
   const hasNewHolder = shown?.lock && s.lock && leasesOf([shown.lock]) !== leasesOf([s.lock]);
   const isBack = !shown || performance.now() - shownAt > EVENTS_INTERVAL; // The page was hidden or disconnected.
+  const isFirst = !shown;
   shown = s;
   shownAt = performance.now();
   $("board").hidden = false;
@@ -132,6 +133,7 @@ function snapshot(s) {
   showHealth();
   showTimeline();
   showLock(s);
+  if (isFirst && selected) focus.enter();
   if (changed || isBack) fetchEvents(); // Otherwise the history would lag until its next poll.
   if (isBack || document.hidden) fetchJobs();
   else if (hasNewHolder && selectedJob?.name) fetchSelectedJob();
@@ -152,7 +154,8 @@ function showLocks(s) {
     const row = cells("td", "", "", "num", "");
     row.cells[1].append(make("span", "name"), " ", make("span", "label"));
     if (i > 0) return row;
-    const link = make("a", "name", printable(lock.name));
+    const link = make("a", "name");
+    setName(link, printable(lock.name));
     link.href = addressOf(lock.name);
     row.cells[0].append(link, " ", make("span", "bad"));
     return row;
@@ -161,7 +164,7 @@ function showLocks(s) {
     const h = lock.holders[i];
     const more = i === FEW_HOLDERS - 1 ? lock.holders.length - FEW_HOLDERS : 0;
     const [node, label] = row.cells[1].children;
-    setText(node, h || lock.available ? holderName(h) : UNKNOWN);
+    setName(node, h || lock.available ? holderName(h) : UNKNOWN);
     setText(label, (h ? callerText(h) : "") + (more > 0 ? `; and ${count(more, "more holder", "more holders")}` : ""));
     if (h) clocks.set(row.cells[2], h.since_ms);
     else clocks.setPlain(row.cells[2], "");
@@ -170,7 +173,7 @@ function showLocks(s) {
     if (lock.name === selected) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
     setText(bad, lock.available ? "" : "cannot be acquired");
-    setText(row.cells[3], some(lock.waiters.map((w) => w.host), lock.waiting));
+    setName(row.cells[3], some(lock.waiters.map((w) => w.host), lock.waiting));
   };
   const listed = new Set(s.locks.toSorted((x, y) => (y.waiting > 0) - (x.waiting > 0)).slice(0, MAX_LOCKS));
   sync($("locks").tBodies[0], s.locks.filter((lock) => listed.has(lock)).flatMap(rowsOf), (r) => r.key, fresh, update);
@@ -182,12 +185,12 @@ function showLocks(s) {
 
 function locksNote(s) {
   const notes = [];
-  const part = searched();
+  const part = s.match;
   if (s.no_quorum) {
     notes.push(`The holders of ${s.locks.length ? "other " : ""}locks are ${UNKNOWN}`);
   } else if (s.locks.length === 0) {
     notes.push(part ? `No lock in use has “${printable(part)}” in its name` : "Nobody holds a lock");
-    if (part && jobs.total > 0) notes.push(`${count(jobs.total, "job matches", "jobs match")}; press Enter to open the best match`);
+    if (part && part === jobs.match && jobs.total > 0) notes.push(`${count(jobs.total, "job matches", "jobs match")}; press Enter to open the best match`);
   }
   const more = s.omitted + Math.max(0, s.locks.length - MAX_LOCKS);
   if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; search for part of a name`);
@@ -219,8 +222,9 @@ function lockNote(lock) {
   if (refused) return "";
   if (!lock) return feed.isBusy ? "This lock is not in the list, and other pages keep the agent too busy to query it" : "Querying the members …";
   if (selectedJob === undefined) return "The jobs could not be read, so any runs under this name are unknown";
+  if (selectedJob?.name) return jobText(selectedJob);
   const isIdle = lock.available && !lock.holders.length && !lock.waiting;
-  if (!isIdle || !selectedJob || selectedJob.name || !$("leases").hidden) return "";
+  if (!isIdle || !selectedJob || !$("leases").hidden) return "";
   return "This page has no record of an earlier lease: " + (whyNoRecord() ||
     "the members record leases of 2 seconds or more for an hour, and only some if many begin or end together");
 }
@@ -388,6 +392,7 @@ function showHealth() {
   setText($("notices"), notices);
   $("notices").hidden = !notices;
   $("health-more").hidden = !problem;
+  if (problem?.state !== "disconnected" && document.activeElement === $("retry")) $("health-text").focus();
   $("retry").hidden = problem?.state !== "disconnected";
   if (problem) setText($("health-more"), staleness(problem, now));
   const health = problem ? "? No answer" : live?.health && healthText(live);
@@ -405,7 +410,7 @@ function adviceWithoutAgent({ state }) {
 // staleness says how old the data is, and when the next attempt to connect is due.
 function staleness(problem, now) {
   const parts = [];
-  if (shown) parts.push(`This data is ${duration(problem.silent)} old`);
+  if (shown) parts.push(`This data is ${duration(problem.age)} old`);
   const wait = feed.retryAt - now;
   if (problem.state === "disconnected") parts.push(wait > 1000 ? `Retrying in ${duration(wait)}` : "Retrying");
   return parts.join(". ");
@@ -461,6 +466,7 @@ $("sign-out").addEventListener("click", () => feed.signOut());
 $("retry").addEventListener("click", () => feed.retry());
 $("more").addEventListener("click", () => {
   eventLimit = MAX_EVENTS;
+  $("events").querySelector("li:last-child summary")?.focus(); // The button is about to disappear.
   fetchEvents();
 });
 

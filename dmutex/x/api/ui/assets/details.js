@@ -1,12 +1,13 @@
 // Shows who holds the selected lock, and who waits for it.
 
-import { cells, make, setText, sync } from "./dom.js";
+import { cells, make, setName, setText, sync } from "./dom.js";
 import { callerText, holderName, isOnAgent, kindText, names, printable, UNKNOWN } from "./format.js";
 
 /**
  * @typedef {{ host: string, label?: string, pid?: number, since_ms: number }} Caller
  * @typedef {Caller & { node: string, lease_id: string, holds: boolean, token?: number }} Holder
- * @typedef {{ holders: Holder[], waiters: (Caller & { position: number })[], waiting: number, available: boolean }} Lock
+ * @typedef {{ holders: Holder[], waiters: (Caller & { position: number })[], waiting: number, available: boolean,
+ *   missing: string[] }} Lock
  * @typedef {Partial<import("./jobs.js").Job> | null | undefined} KnownJob
  * @typedef {[term: string, value: string | number]} Term A number is a duration in ms, which keeps counting.
  */
@@ -79,8 +80,8 @@ export class Details {
     /** @type {(row: HTMLTableRowElement, caller: T) => void} */
     const update = (row, caller) => {
       const [node, label, since] = row.cells;
-      setText(node, name(caller));
-      setText(label, callerText(caller) || "-");
+      setName(node, name(caller));
+      setName(label, callerText(caller) || "-");
       this.#clocks.set(since, caller.since_ms);
     };
     sync(table.tBodies[0], callers, key, () => cells("td", "name", "", "num"), update);
@@ -114,7 +115,8 @@ function termsOf({ holders: [h], available }) {
 function waitersNote(lock, job) {
   const more = lock.waiting - lock.waiters.length;
   const notes = more > 0 ? [`and ${more} more`] : [];
+  if (lock.missing.length > 0) notes.push(`Any waiters on ${names(lock.missing).join(", ")} are unknown`);
   if (job?.deferred) notes.push("Waiting for the next attempt: " + names(job.deferred).join(", "));
-  else if (lock.waiting === 0 && lock.available && job) notes.push(job.retry ? "No caller is known to wait for the next attempt" : "Nobody waits for it");
+  else if (lock.waiting === 0 && lock.available && lock.missing.length === 0 && job) notes.push(job.retry ? "No caller is known to wait for the next attempt" : "Nobody waits for it");
   return notes.join(". ");
 }

@@ -5,6 +5,11 @@ export function setText(e, text) {
   if (e.textContent !== text) e.textContent = text;
 }
 
+/** setName is like setText, and lets a line end between the parts of a path or a host name. */
+export function setName(e, text) {
+  if (e.textContent !== text) e.replaceChildren(...text.split(/(?<=[./_])/).flatMap((part, i) => (i ? [make("wbr"), part] : part)));
+}
+
 export function make(tag, className, text) {
   const e = document.createElement(tag);
   if (className) e.className = className;
@@ -25,11 +30,13 @@ export function cells(tag, ...classes) {
 
 /**
  * sync updates an element to have one child for each item. It reuses the child with the item's key, so
- * that the focus and the text selection survive.
+ * that the focus and the text selection survive. The focus of a removed child passes to the one in its place.
  */
 export function sync(parent, items, key, fresh, update) {
   const children = new Map([...parent.children].map((child) => [child.dataset.key, child]));
   const wanted = new Set(items.map(key));
+  const place = [...parent.children].findIndex((child) => child.contains(document.activeElement));
+  const focused = parent.children[place];
   for (const child of [...parent.children]) {
     if (!wanted.has(child.dataset.key) || children.get(child.dataset.key) !== child) child.remove();
   }
@@ -41,10 +48,11 @@ export function sync(parent, items, key, fresh, update) {
       child = fresh(item);
       child.dataset.key = key(item);
     }
-    if (child === at) at = child.nextElementSibling;
+    if (child === at || child === focused) at = child.nextElementSibling; // Moving it would end the focus.
     else parent.insertBefore(child, at);
     update(child, item);
   }
+  if (focused && !focused.isConnected) (parent.children[place] ?? parent.lastElementChild)?.querySelector("a, summary")?.focus({ preventScroll: true });
 }
 
 /** fill is like sync for items that have no identity. */

@@ -34,8 +34,13 @@ export class Feed {
   #hasShownData = false;
   #probing = false; // whether a health check is in flight
   #token = "";
+  #isStored = false; // whether the token comes from an earlier page
+  #tabs = new BroadcastChannel("dmutex sign-out at " + location.pathname);
 
-  /** The feed calls on.snapshot(cluster) with each response, and on.state() when its kind is set. */
+  /**
+   * The feed calls on.snapshot(cluster) with each response, on.state() when its kind is set, and on.forget() if the
+   * selection belongs to a rejected token. The cluster's field "match" has the search that it answers.
+   */
   constructor(on) {
     this.#on = on;
     try {
@@ -44,6 +49,8 @@ export class Feed {
     } catch {
       // Without session storage, the user has to enter the token again after a reload.
     }
+    this.#isStored = this.hasToken;
+    this.#tabs.addEventListener("message", () => this.hasToken && this.#forget());
     document.addEventListener("visibilitychange", () => this.#visibility());
     // A browser can keep a page that the user has left, with its token, while a later page signs out.
     window.addEventListener("pagehide", () => this.#leave());
@@ -70,10 +77,10 @@ export class Feed {
     this.retry();
   }
 
-  /** signOut forgets the token, and all that it has shown. */
+  /** signOut forgets the token, and all that it has shown. So do the other tabs, which may have copies. */
   signOut() {
-    this.#keep("");
-    this.#restart();
+    this.#tabs.postMessage(null);
+    this.#forget();
   }
 
   /** prefix is the beginning of the names to which the token is limited, or "". */
@@ -109,16 +116,15 @@ export class Feed {
 
   /** problem describes why the data is not current, or returns null if it is. */
   problem(now) {
-    const silent = now - this.heard;
     const age = now - this.snapshotAt;
     switch (this.kind) {
       case "live":
         if (document.hidden) return null; // Polls are rare, and one that fails changes the kind.
-        if (silent > LATE) return { state: "stale", silent, why: "This agent does not answer" };
-        if (this.snapshotAt && age > SNAPSHOT_LATE + this.#pause) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
+        if (now - this.heard > LATE) return { state: "stale", age, why: "This agent does not answer" };
+        if (this.snapshotAt && age > SNAPSHOT_LATE + this.#pause) return { state: "stale", age, why: "This agent answers, but does not see its members" };
         return null;
       case "disconnected":
-        return { state: "disconnected", silent: this.snapshotAt ? age : 0, why: this.text || "This agent has stopped, or cannot be reached" };
+        return { state: "disconnected", age, why: this.text || "This agent has stopped, or cannot be reached" };
       default:
         return null;
     }
@@ -149,6 +155,7 @@ export class Feed {
 
   #keep(token) {
     this.#token = token;
+    this.#isStored = false;
     try {
       if (token) sessionStorage.setItem(TOKEN, token);
       else sessionStorage.removeItem(TOKEN);
@@ -157,15 +164,27 @@ export class Feed {
     }
   }
 
+  #forget() {
+    this.#keep("");
+    this.#restart();
+  }
+
   // restart loads the page anew, so that nothing of one token can remain for the next: no element, no variable,
   // and no response that is still on its way.
   #restart() {
     this.#leave();
+    this.#endVisit();
+    location.reload();
+  }
+
+  // endVisit makes the names in the browser's history invalid.
+  #endVisit() {
     history.replaceState(null, "", location.pathname + location.search);
+    this.visit++;
     try {
-      sessionStorage.setItem(VISIT, this.visit + 1);
-    } finally {
-      location.reload();
+      sessionStorage.setItem(VISIT, this.visit);
+    } catch {
+      // Without session storage, no token has outlasted its page.
     }
   }
 
@@ -183,7 +202,6 @@ export class Feed {
   }
 
   #connect() {
-    this.heard = performance.now(); // The response is not late before it was requested.
     this.#poll();
     if (this.kind !== "live" && this.kind !== "disconnected") this.#set("connecting");
   }
@@ -233,7 +251,7 @@ export class Feed {
     this.#hasShownData = true;
     this.#set("live");
     try {
-      this.#on.snapshot(cluster);
+      this.#on.snapshot({ ...cluster, match: query.get("match") ?? "" });
       this.snapshotAt = performance.now();
     } catch (error) {
       reportError(error); // This is a bug in the page, not a problem of the connection.
@@ -255,9 +273,14 @@ export class Feed {
     if (status === 401 && this.#hasShownData) {
       this.#restart(); // The new page sends the token once more, and reports its rejection.
     } else if (status === 401) {
-      const had = this.hasToken;
+      const [had, isStored] = [this.hasToken, this.#isStored];
       this.#keep("");
       this.#set("locked", had ? "The agent rejects this API token." : "");
+      if (isStored) {
+        this.#endVisit();
+        this.#query = {};
+        this.#on.forget();
+      }
     } else if (status === 400 || status === 403) {
       this.#set("invalid", message);
     } else {

@@ -206,3 +206,10 @@ export function reasonText(run) {
   if (run.detail) return `: ${run.detail}`;
   return run.state === "failed" ? '; see "dmutex jobs" for the reason' : "";
 }
+
+/** jobText says what the runs of a job do not show: its pause, its miss, or that it is overdue. */
+export function jobText(job) {
+  if (job.pause) return "The job is " + attemptText(job);
+  const facts = [job.state === "overdue" && "is overdue", job.miss && "was " + attemptText(job)].filter(Boolean);
+  return facts.length ? printable("The job " + facts.join(", and ")) : "";
+}

@@ -1,6 +1,6 @@
 // Fetches the records of the jobs, and shows the latest run of each.
 
-import { cells, make, setText, sync } from "./dom.js";
+import { cells, make, setName, setText, sync } from "./dom.js";
 import { ago, attemptText, count, dueText, duration, printable } from "./format.js";
 import { Requests } from "./requests.js";
 import { addressOf } from "./search.js";
@@ -26,7 +26,9 @@ const isOpen = ({ state }) => state === "running" || state === "unconfirmed";
 export class Jobs {
   /** The agent's phrase about the jobs that need attention, including those that the search hides. */
   attention = "";
-  /** The number of jobs that match the search. */
+  /** The search that the list answers. */
+  match = "";
+  /** The number of jobs that match that search. */
   total = 0;
   /** Whether the agent has yet to read a part of the list. */
   isIncomplete = false;
@@ -71,12 +73,16 @@ export class Jobs {
    * @param {string} match
    */
   refresh(match) {
-    return this.#requests.follow(this.list(match), (answer) => this.#show(answer));
+    return this.#requests.follow(this.list(match), (answer) => this.#show(answer, match));
   }
 
-  /** @param {JobList | null} answer */
-  #show(answer) {
+  /**
+   * @param {JobList | null} answer
+   * @param {string} match
+   */
+  #show(answer, match) {
     if (!answer) return this.markUnreadable();
+    this.match = match;
     this.attention = answer.attention ?? (answer.incomplete ? this.attention : "");
     this.total = answer.jobs.length + (answer.omitted ?? 0);
     this.isIncomplete = answer.incomplete ?? false;
@@ -150,19 +156,21 @@ export class Jobs {
     setText(state.children[0], job.state);
     state.children[0].className = isOpen(job) || ["succeeded", "paused"].includes(job.state) ? "" : "bad";
     setText(state.children[1], printable(attemptText(job)));
-    setText(host, run ? printable(run.host) : "-");
+    setName(host, run ? printable(run.host) : "-");
     if (run) this.#clocks.set(began, this.#feed.ageOf(run.began), ago);
     else this.#clocks.setPlain(began, "-");
-    setText(took, run?.attempt && run.state !== "unknown" ? duration(run.took_ms) : "-");
+    if (run?.state === "running") this.#clocks.set(took, this.#feed.ageOf(run.began));
+    else this.#clocks.setPlain(took, run?.attempt && run.state !== "unknown" ? duration(run.took_ms) : "-");
     if (job.due) this.#clocks.set(due, this.#feed.ageOf(job.due), dueText);
-    else this.#clocks.setPlain(due, !run || isOpen(run) || job.pause ? "-" : "never");
+    else if (job.pause) this.#clocks.setPlain(due, "when resumed");
+    else this.#clocks.setPlain(due, !run || isOpen(run) ? "-" : "never");
   }
 }
 
 /** @param {Job} job */
 function newRow({ name }) {
   const row = cells("th", "", "", "name", "num", "num", "num");
-  row.cells[0].append(Object.assign(make("a", "name", printable(name)), { href: addressOf(name) }));
+  setName(row.cells[0].appendChild(Object.assign(make("a", "name"), { href: addressOf(name) })), printable(name));
   row.cells[1].append(make("span"), " ", make("span", "label"));
   return row;
 }

@@ -35,6 +35,7 @@ export function arrange({ history, cluster, runs, selected, filter }) {
   const rank = (lane) => 2 * (lane.name === selected) + lane.marks.some((mark) => mark.kind !== "succeeded");
   return {
     window,
+    filter,
     unknown: unknown.filter(visible),
     locks: best(locks, MAX_LANES, (a, b) => rank(b) - rank(a) || b.last - a.last),
     outages: best(outages, MAX_OUTAGE_LANES, (a, b) => b.last - a.last),

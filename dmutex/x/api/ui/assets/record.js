@@ -1,6 +1,6 @@
 // Shows the history of the selected lock: its leases, and its runs if it is a job.
 
-import { cells, setText, sync } from "./dom.js";
+import { cells, setName, setText, sync } from "./dom.js";
 import { ago, duration, kindText, printable, reasonText } from "./format.js";
 
 const MAX_LEASES = 20;
@@ -59,7 +59,7 @@ function showRows(table, rows) {
   const update = (e, i) => {
     const { host, label, age, took, result } = rows[i];
     const texts = [label ? `${host} (${label})` : host, result, ago(age), took === undefined ? "-" : duration(took)];
-    texts.forEach((text, column) => setText(e.cells[column], printable(text)));
+    texts.forEach((text, column) => (column < 2 ? setName : setText)(e.cells[column], printable(text)));
   };
   sync(table.tBodies[0], [...rows.keys()], String, () => cells("td", "", "", "num", "num"), update);
   table.hidden = rows.length === 0;

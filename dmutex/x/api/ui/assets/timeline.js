@@ -195,7 +195,7 @@ function describeLane(lane) {
 function noteOf(plan, whyNoRecord) {
   const notes = [];
   if (whyNoRecord) notes.push(`Only current holders and the results of jobs are shown, because ${whyNoRecord}`);
-  if (plan.locks.length === 0) notes.push("Locks appear here once they have been held for 2 seconds");
+  if (plan.locks.length === 0) notes.push(plan.filter ? "No lease or run of this time matches the search" : "Locks appear here once they have been held for 2 seconds");
   if (plan.omittedLocks) notes.push(`${count(plan.omittedLocks, "more lock is", "more locks are")} not shown; search for part of a name`);
   if (plan.omittedOutages) notes.push(`The outages of ${count(plan.omittedOutages, "more member")} are not shown`);
   return notes.join(". ");
