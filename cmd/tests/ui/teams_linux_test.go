@@ -92,7 +92,8 @@ func testOddTokens(t testing.TB, browser chromium) {
 func testBackAfterSignOut(t testing.TB, browser chromium) {
 	const team = "read:free:a-team-of-a-test-0123456789"
 	url := serve(t, cluster(3), testToken+" "+team)
-	for _, next := range []string{"", team} {
+	for i, next := range []string{"", team, "", team} {
+		isRevoked := i >= 2
 		p := open(t, browser, url, wide, high)
 		p.signIn(testToken)
 		p.shows("#locks", "nightly")
@@ -101,7 +102,12 @@ func testBackAfterSignOut(t testing.TB, browser chromium) {
 		p.text(`addEventListener("pageshow", (e) => sessionStorage.setItem("revived", e.persisted && document.body.hidden))`)
 		p.do(chromedp.Navigate(url + "?again")) // The browser keeps no page that the same address replaces.
 		p.await("it is live", isLive)
-		p.do(chromedp.Click("#sign-out"))
+		if isRevoked {
+			p.text(`sessionStorage.setItem("dmutex-token", ` + quote(wrongToken) + `)`)
+			p.do(chromedp.Reload())
+		} else {
+			p.do(chromedp.Click("#sign-out"))
+		}
 		expected := wantsToken
 		if p.await("it wants the API token", wantsToken); next != "" {
 			p.signIn(next)
@@ -109,7 +115,10 @@ func testBackAfterSignOut(t testing.TB, browser chromium) {
 			expected = isLive + ` && !document.body.hidden`
 		}
 		p.text(`setTimeout(() => history.back())`)
-		p.await("the old page has come from the cache, and shown nothing", `sessionStorage.getItem("revived") === "true"`)
+		p.await("it has gone back", `location.search === ""`)
+		if isRevoked { // The message of a sign-out makes Chromium drop the old page.
+			p.await("the old page has come from the cache, and shown nothing", `sessionStorage.getItem("revived") === "true"`)
+		}
 		p.await("the page follows the sign-out", expected)
 		p.lacks("nightly")
 	}
