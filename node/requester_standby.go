@@ -48,12 +48,16 @@ func (rq *requester) quietRetryAt(r *request, sent Instant) Instant {
 	return latest - Instant((uint64(int64(latest)+rq.env.clock.wallOffset)+phase)%cycle)
 }
 
-// awaitsMajority reports whether a standby postpones a lease with the given deadline, because the
-// lease relies on votes that might expire before the remaining grants arrive (R53). The standby
-// would lose its place in that case (R23).
-func (rq *requester) awaitsMajority(r *request, until Instant) bool {
-	if !r.contention.standby || until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
+// awaitsMajority reports whether a standby or a promoted request postpones a lease with the given
+// deadlines, because the lease relies on votes that might expire before the remaining grants arrive
+// (R53). The request would lose its place in that case (R23).
+func (rq *requester) awaitsMajority(r *request, d deadlines) bool {
+	if !r.contention.standby && !r.promoted() || d.until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
 		return false
 	}
-	return rq.validity.validGrants(r, rq.env.now).Len() < rq.env.latest().majority()
+	granting := rq.validity.validGrants(r, rq.env.now)
+	if d.tree < d.until { // The lease relies on votes for the majority, which some members may no longer renew.
+		granting = granting.Filter(func(i int) bool { return rq.env.peers[i].vote == VoteMajority })
+	}
+	return granting.Len() < rq.env.latest().majority()
 }

@@ -88,6 +88,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		16363753313444:   "handoffs --small",   // The checker missed that a call had returned to its first slot (R59).
 		1799512135150947: "slow --small",       // A waiter began each lease with a grant that was about to expire (R21).
 		1799517698421642: "membership --small", // A waiter kept expired grants on a link that was fast for moments (R23).
+		1799568728082009: "handoffs",           // A successor began its lease on the last votes for the majority (R53).
 		7710003028:       "turnover --small",   // A cached lock used up the requests of its node at the members (R32).
 	} {
 		o := FromSeed(seed)
