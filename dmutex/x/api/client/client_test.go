@@ -285,25 +285,34 @@ func TestPasswordInAnAddressIsRefusedAndNotShown(t *testing.T) {
 
 // A process that is suspended during its first call may see the timeout before the response.
 func TestSuspendedCallerDoesNotBlameTheAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		var suspended atomic.Int64
-		var dials atomic.Int32
-		c := New(Config{
-			Clock: func() time.Duration { return time.Since(began) + time.Duration(suspended.Load()) },
-			Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				if dials.Add(1) == 1 {
-					suspended.Store(int64(time.Minute))
-				}
-				<-ctx.Done()
-				return nil, ctx.Err()
-			},
+	for name, c := range map[string]struct {
+		call        func(*Client, context.Context, string, Options) (*Lease, error)
+		wait        time.Duration
+		suspensions int32
+	}{
+		"no limit": {(*Client).Lock, 0, 1}, "the wait has ended": {(*Client).Lock, time.Second, 1},
+		"a try": {(*Client).TryLock, 0, 1}, "a limit holds on a crowded host": {(*Client).Lock, time.Second, 100},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			var suspended atomic.Int64
+			var dials atomic.Int32
+			client := New(Config{
+				Clock: func() time.Duration { return time.Since(began) + time.Duration(suspended.Load()) },
+				Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+					if dials.Add(1) <= c.suspensions {
+						suspended.Add(int64(time.Minute))
+					}
+					<-ctx.Done()
+					return nil, ctx.Err()
+				},
+			})
+			retries := 0
+			_, err := c.call(client, t.Context(), "a", Options{MaxWait: c.wait, OnRetry: func(error) { retries++ }})
+			if retries != 1 {
+				t.Errorf("%s: got %v after %d retries, want one retry", name, err, retries)
+			}
+			time.Sleep(time.Minute) // The abandoned dials end.
 		})
-		retries := 0
-		_, err := c.Lock(t.Context(), "a", Options{OnRetry: func(error) { retries++ }})
-		if retries != 1 {
-			t.Errorf("got %v after %d retries, want one retry", err, retries)
-		}
-		time.Sleep(time.Minute) // The abandoned dials end.
-	})
+	}
 }
