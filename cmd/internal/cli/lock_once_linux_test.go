@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
+	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 	"github.com/treequorum/dmutex/node/lab/testsize"
@@ -248,7 +249,7 @@ func TestJobThatStepsDownHasFailed(t *testing.T) {
 }
 
 // refuseResults starts a proxy that refuses the first results of jobs, and counts all results.
-func refuseResults(t *testing.T, api string, refusals int64) (address string, results *atomic.Int64) {
+func refuseResults(t testing.TB, api string, refusals int64) (address string, results *atomic.Int64) {
 	results = new(atomic.Int64)
 	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
 	agent.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {} // A release cancels a renewal.
@@ -307,17 +308,28 @@ func TestArgumentsOfACommandDoNotReachTheAgent(t *testing.T) {
 func TestRetriesOfAResultEndOneTTLAfterTheJobMustStop(t *testing.T) {
 	testsize.SkipUnlessFull(t)
 	t.Parallel()
-	_, api := startAgent(t, "--dev", "--ttl", "5s")
-	broken, _ := refuseResults(t, api, math.MaxInt64)
-	overdue := launch(t, broken, "lock", "a", "--once", "ever", "--max-hold", "1s", "--", "sleep", "600")
-	finished := launch(t, broken, "lock", "b", "--once", "ever", "--max-hold", "2s", "--", "true")
-	unlocked := launch(t, broken, "lock", "c", "--once", "ever", "--", "sh", "-c", "echo started; exec sleep 600")
-	unlocked.wantLine("started")
-	launch(t, api, "unlock", "c").want(0)
-	for _, p := range []*process{overdue, finished, unlocked} {
-		p.status()
-		p.wantMessage("may not have been recorded")
-	}
+	stall.Try(t, func(t testing.TB) { // The first command must start within its --max-hold.
+		_, api := startAgent(t, "--dev", "--ttl", "5s")
+		broken, _ := refuseResults(t, api, math.MaxInt64)
+		overdue := launch(t, broken, "lock", "a", "--once", "ever", "--max-hold", "1s", "--", "sleep", "600")
+		finished := launch(t, broken, "lock", "b", "--once", "ever", "--max-hold", "2s", "--", "true")
+		unlocked := launch(t, broken, "lock", "c", "--once", "ever", "--", "sh", "-c", "echo started; exec sleep 600")
+		unlocked.wantLine("started")
+		launch(t, api, "unlock", "c").want(0)
+		for _, p := range []*process{overdue, finished, unlocked} {
+			p.status()
+			p.wantMessage("may not have been recorded")
+		}
+	})
+}
+
+func TestJobThatCannotStartWithinMaxHoldKeepsItsAttempt(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	late := launch(t, api, "lock", "a", "--once", "ever", "--max-hold", "1ns", "--", "echo", "ran")
+	late.want(exitOverdue)
+	late.wantMessage("a was not started within 1ns (--max-hold)\n")
+	launch(t, api, "lock", "a", "--once", "ever", "--", "echo", "ran").wantLine("ran")
 }
 
 // The holder is new at the first refusal. The caller must not rely on that once the read has ended.
