@@ -10,7 +10,7 @@ await() { # WHAT COMMAND...
 	echo "ok   $1 after $(((${EPOCHREALTIME/./} - began) / 1000)) ms"
 }
 # The address of h3 is a secondary one, so its callers connect to it from another address.
-on() { ssh "$1" "export DMUTEX_API=h1:7980,h2:7980,10.0.0.33:7980 DMUTEX_API_TOKEN_FILE=/etc/dmutex/api.token; ${*:2}"; }
+on() { ssh "$1" "export DMUTEX_API=http://h1:7980,http://h2:7980,http://10.0.0.33:7980 DMUTEX_API_TOKEN_FILE=/etc/dmutex/api.token; ${*:2}"; }
 campaign() { on "$1" "cd $PWD/$1; ${2-} source $GUIDE/leader.sh" >>"$1.leader.log" 2>&1 & }
 serves() { for _ in 1 2 3 4 5 6; do [ "$(curl -fsS --max-time 1 http://127.0.0.1/name)" = "$1" ] || return 1; done; }
 health() { curl -s -o /dev/null -w '%{http_code}' "http://$1:7990/leaderz?lock=billing"; }
@@ -45,7 +45,7 @@ for host in h3 h2; do
 done
 
 ssh h1 systemctl stop dmutex-agent
-campaign h1 DMUTEX_API=h2:7980,h1:7980
+campaign h1 DMUTEX_API=http://h2:7980,http://h1:7980
 await "h1 leads through a remote agent" shows '.holders[0] | .host == "h1.example.net" and .node != .host'
 ssh h1 systemctl start dmutex-agent
 await "the agent of h1 is back" curl -fsS http://h1:7990/readyz
