@@ -52,7 +52,8 @@ func (rq *requester) quietRetryAt(r *request, sent Instant) Instant {
 // deadlines, because the lease relies on votes that might expire before the remaining grants arrive
 // (R53). The request would lose its place in that case (R23).
 func (rq *requester) awaitsMajority(r *request, d deadlines) bool {
-	if !r.contention.standby && !r.promoted() || d.until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
+	keepsPlace := r.contention.standby || r.promoted()
+	if !keepsPlace || d.until >= rq.env.now.Add(rq.env.timingOf(r).voteMargin) {
 		return false
 	}
 	granting := rq.validity.validGrants(r, rq.env.now)

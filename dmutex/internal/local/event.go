@@ -127,10 +127,11 @@ func (em *emitter) notice(message string) {
 // emit sets the time of an event and delivers it. No user knows the lock of a job's note, so only its warnings
 // are delivered, under the name of the job.
 func (em *emitter) emit(e Event) {
-	var isOfNote bool
-	if e.Lock, isOfNote = strings.CutPrefix(e.Lock, job.NoteMark); isOfNote && !isForOperators(e.Kind) {
+	name, isOfNote := strings.CutPrefix(e.Lock, job.NoteMark)
+	if isOfNote && !isForOperators(e.Kind) {
 		return
 	}
+	e.Lock = name
 	e.Time = time.Now()
 	level := levelOf(e.Kind)
 	if errors.Is(e.Err, ErrReplaced) {

@@ -187,6 +187,8 @@ const (
 
 // isReleasedByWrite reports whether an error only shows the release that the write in progress has asked for.
 func (l *Lease) isReleasedByWrite(err error) bool {
-	return reasonOf(err) == status.ReasonReleased &&
-		(l.releases.CompareAndSwap(releaseAsked, releaseSeen) || l.releases.Load() == releaseSeen)
+	if reasonOf(err) != status.ReasonReleased {
+		return false
+	}
+	return l.releases.CompareAndSwap(releaseAsked, releaseSeen) || l.releases.Load() == releaseSeen
 }
