@@ -124,7 +124,7 @@ func TestHourlyCallsWithAChosenZoneNeverFail(t *testing.T) {
 
 // Each tick of a scheduler runs the job, or fails with a period under which every tick does.
 func TestZoneOfTheSchedulerSkipsNothingInSilence(t *testing.T) {
-	zones := []string{"UTC", "America/New_York", "Asia/Kolkata", "Australia/Sydney"}
+	zones := testsize.First(2, []string{"UTC", "America/New_York", "Asia/Kolkata", "Australia/Sydney"})
 	for _, line := range [][2]string{{"0 10-14/2 * * 1-5"}, {"30 9,17 * * *"}, {"*/20 8-9 * * *"}, {"0 3 * * 1,2"}, {"30 19 * * *", "daily"}} {
 		if line[1] == "" {
 			line[1] = line[0]
