@@ -166,7 +166,7 @@ case_unclean() {
 	dmutex keygen --out tokens >/dev/null && chown 7000 tokens
 	: >agent.toml
 	found --config agent.toml
-	echo 'api-token-file = "/run/work/tokens"' >agent.toml
+	echo "api-token-file = \"$PWD/tokens\"" >agent.toml
 	stop
 	start --config agent.toml
 	export DMUTEX_API_TOKEN_FILE=tokens
