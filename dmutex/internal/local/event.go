@@ -124,8 +124,8 @@ func (em *emitter) notice(message string) {
 	em.emit(Event{Kind: status.EventNotice, Message: message})
 }
 
-// emit sets the time of an event and delivers it. No user knows the lock of a job's note, so only its warnings
-// are delivered, under the name of the job.
+// emit sets the time of an event and delivers it. The lock that guards a job's note is internal, so emit drops
+// its events. It keeps notices and warnings, and reports them under the job's name.
 func (em *emitter) emit(e Event) {
 	name, isOfNote := strings.CutPrefix(e.Lock, job.NoteMark)
 	if isOfNote && !isForOperators(e.Kind) {

@@ -55,7 +55,7 @@ type Lease struct {
 
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
-	releases atomic.Int32  // How far a write has come that releases the lock.
+	releases atomic.Int32  // Zero, releaseAsked or releaseSeen.
 
 	mu          sync.Mutex
 	deadline    time.Duration

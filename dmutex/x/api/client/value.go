@@ -185,7 +185,8 @@ const (
 	releaseSeen             // Another response has shown that the agent has done so.
 )
 
-// isReleasedByWrite reports whether an error only shows the release that the write in progress has asked for.
+// isReleasedByWrite reports whether err says that the lock was released, and a write of this lease has
+// requested that release. If so, it sets l.releases to releaseSeen.
 func (l *Lease) isReleasedByWrite(err error) bool {
 	if reasonOf(err) != status.ReasonReleased {
 		return false
