@@ -4,16 +4,19 @@ package conformance
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // The interfaces are the columns of the table.
@@ -42,6 +45,13 @@ func behaviors() []behavior {
 		"A holder keeps its lease while its work blocks.",
 		[...]string{"Yes", "Yes", "Yes, but see [the GIL][gil].", "Yes"},
 		map[string]func(*setup){"blocked work": blockedWork},
+	}, {
+		"A caller that was suspended beyond its wait reports a busy lock, and does not blame its agent.",
+		everywhere("Yes"),
+		map[string]func(*setup){
+			"a suspended wait": func(s *setup) { s.suspends("lock 1") },
+			"a suspended try":  func(s *setup) { s.suspends("lock 0") },
+		},
 	}, {
 		"The calls of a process get a lock in their order.",
 		[...]string{notApplicable + "a process makes one call.", notApplicable + "goroutines have no order.", "`async with`", "Yes"},
@@ -112,6 +122,28 @@ func blockedWork(s *setup) {
 	r.answer()
 	r.expect("check", "ok")
 	r.expect("release", "ok")
+}
+
+// suspends stops a caller during its acquire call. The response arrives only after the caller has
+// resumed, so its timeout always comes first.
+func (s *setup) suspends(command string) {
+	r := s.start(1)
+	r.takeOver()
+	r.inject("acquire", func(c *call) {
+		var request wire.AcquireRequest
+		if err := json.Unmarshal(c.body, &request); err != nil || request.Process.PID <= 0 {
+			r.t.Errorf("the call names no process: %s", c.body)
+			disconnect(c)
+		}
+		time.Sleep(200 * time.Millisecond) // The caller begins to wait for the response.
+		_ = syscall.Kill(request.Process.PID, syscall.SIGSTOP)
+		code, body := r.forward(c)
+		time.Sleep(time.Until(c.arrived.Add(6 * time.Second)))
+		_ = syscall.Kill(request.Process.PID, syscall.SIGCONT)
+		time.Sleep(200 * time.Millisecond)
+		r.respond(c, code, body)
+	}, r.pass)
+	r.expect(command, "busy")
 }
 
 // orderOfCalls delays the first call, as a new connection can.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/fleet"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // program returns a command that runs this binary as dmutex.
@@ -35,9 +36,12 @@ func driveCommand(name string) {
 	d := &commandDriver{names: []string{name}}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		command, argument, _ := strings.Cut(lines.Text(), " ")
-		if err := d.perform(command, argument); err != nil {
+		switch err := d.perform(command, argument); {
+		case errors.Is(err, status.CodeBusy):
+			fmt.Println("busy")
+		case err != nil:
 			fmt.Println("error:", strings.Join(strings.Fields(err.Error()), " "))
-		} else {
+		default:
 			fmt.Println("ok")
 		}
 	}
@@ -56,7 +60,7 @@ func (d *commandDriver) perform(command, argument string) error {
 		pause, _ := time.ParseDuration(argument + "s")
 		time.Sleep(pause)
 	case "lock":
-		return d.lock()
+		return d.lock(argument)
 	case "check":
 		if len(d.ended) > 0 {
 			return errors.Join(errors.New("the command has exited"), <-d.ended)
@@ -85,8 +89,12 @@ func run(args ...string) error {
 	return nil
 }
 
-func (d *commandDriver) lock() (err error) {
-	cmd := program(slices.Concat([]string{"lock", "--try"}, d.names, []string{"--", "sh", "-c", "echo; cat"})...)
+func (d *commandDriver) lock(seconds string) (err error) {
+	wait := "--wait=" + seconds + "s"
+	if seconds == "0" {
+		wait = "--try"
+	}
+	cmd := program(slices.Concat([]string{"lock", wait}, d.names, []string{"--", "sh", "-c", "echo; cat"})...)
 	cmd.Stderr = os.Stderr
 	if d.input, err = cmd.StdinPipe(); err != nil {
 		return err
@@ -95,8 +103,14 @@ func (d *commandDriver) lock() (err error) {
 	if err = errors.Join(err, cmd.Start()); err != nil {
 		return err
 	}
-	_, err = output.Read(make([]byte, 1))
+	if _, err = output.Read(make([]byte, 1)); err != nil {
+		err = errors.Join(err, cmd.Wait())
+		if cmd.ProcessState.ExitCode() == status.CodeBusy.ExitStatus() {
+			return status.CodeBusy
+		}
+		return err
+	}
 	d.ended = make(chan error, 1)
 	go func() { d.ended <- cmd.Wait() }()
-	return err
+	return nil
 }

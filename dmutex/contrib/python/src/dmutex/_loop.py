@@ -29,6 +29,7 @@ log = logging.getLogger("dmutex")
 
 STEP = 0.05  # The shortest pause between two attempts, and the precision of a task's clock.
 BATCH = 8  # How many other tasks may run before the urgent ones run again.
+RESUME_TIME = 1.0  # How long an agent may still respond after a pause, which may have stopped it too.
 START_TIME = 5.0  # How long to wait for a new thread to run.
 READ, WRITE = 1, 4  # POLLIN and POLLOUT.
 
@@ -168,7 +169,8 @@ class Limit:
     """Ends a wait at a reading of a task's clock, or when cancel() is true.
 
     The task calls cancel when it is woken, and after each step. A pause of the interpreter during
-    the wait advances the clock by little more than one step.
+    the wait advances the clock by little more than one step. If a pause ends a wait for a socket, the
+    limit is extended once. That does not apply to urgent tasks, which need a new call after a pause.
     """
 
     def __init__(self, task: Task, end: float, cancel: Callable[[], bool], step: float) -> None:
@@ -176,6 +178,7 @@ class Limit:
         self._end = end
         self._cancel = cancel
         self._step = step
+        self._is_extended = False
 
     def is_over(self) -> bool:
         return self.task.clock >= self._end or self._cancel()
@@ -186,9 +189,18 @@ class Limit:
     async def sleep(self, fd: int = -1, events: int = READ) -> bool:
         """Wait until the limit is over or a socket is ready, and report whether it is ready."""
         while not self.is_over():
-            if await _Wait(min(self._end - self.task.clock, self._step), fd, events):
+            lag = now() - self.task.clock
+            is_ready = await _Wait(min(self._end - self.task.clock, self._step), fd, events)
+            if fd >= 0 and now() - self.task.clock > lag + 2 * STEP:
+                self._note_pause()
+            if is_ready:
                 return True
         return False
+
+    def _note_pause(self) -> None:
+        if self.task.clock >= self._end and not (self.task.urgent or self._is_extended):
+            self._end = self.task.clock + RESUME_TIME
+            self._is_extended = True
 
     async def offload(self, function: Callable[[], T]) -> T:
         """Call a function that may block in another thread. Concurrent tasks share one call."""
