@@ -55,7 +55,6 @@ type Lease struct {
 
 	storing  chan struct{} // It holds an element while a storage call runs.
 	sequence uint64        // The number of the latest storage call. It is guarded by storing.
-	releases atomic.Int32  // Zero, releaseAsked or releaseSeen.
 
 	mu          sync.Mutex
 	deadline    time.Duration
@@ -65,6 +64,9 @@ type Lease struct {
 	observed    bool // See wire.LeaseResponse.Observed.
 	released    bool
 	isUnstarted bool // See [Lease.DiscardAttempt].
+
+	releaseAsked bool // The write in progress has asked the agent to release the lock.
+	releaseSeen  bool // Another response has shown that the agent has done so.
 }
 
 func newLease(a *acquisition, response *wire.LeaseResponse) *Lease {
@@ -172,14 +174,14 @@ func (l *Lease) expire() {
 	l.checkDeadline()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ctx.Err() == nil && l.releases.Load() != releaseSeen {
+	if l.ctx.Err() == nil && !l.releaseSeen {
 		l.expiry.Reset(l.deadline - l.client.cfg.Clock())
 	}
 }
 
 // checkDeadline ends the lease if its deadline has passed, unless a write has released the lock in time.
 func (l *Lease) checkDeadline() {
-	if !l.supervised && l.untilDeadline() <= 0 && l.releases.Load() != releaseSeen {
+	if !l.supervised && l.untilDeadline() <= 0 && !l.hasSeenRelease() {
 		l.lose(&status.Error{
 			Code:    status.CodeLost,
 			Reason:  status.ReasonExpired,

@@ -240,7 +240,7 @@ func (l *Lease) apply(r *renewal, sent time.Duration) {
 	case r.err == nil:
 		r.isFresh = l.update(&r.response, sent)
 		return
-	case l.isReleasedByWrite(r.err): // The write's response is on its way.
+	case l.noteReleaseByWrite(r.err): // The write's response is on its way.
 		l.stopRenewing()
 	case errors.Is(r.err, status.CodeLost) && reasonOf(r.err) != status.ReasonUnknown:
 		l.lose(r.err)

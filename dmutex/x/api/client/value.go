@@ -168,28 +168,38 @@ func (l *Lease) sendInOrder(ctx context.Context, request *http.Request, result a
 	l.sequence++
 	request.Header.Set(wire.SecretHeader, l.secret)
 	request.Header.Set(wire.SequenceHeader, strconv.FormatUint(l.sequence, 10))
-	asks := request.Header.Get(wire.PreferHeader) == wire.PreferRelease && l.releases.CompareAndSwap(0, releaseAsked)
+	asks := request.Header.Get(wire.PreferHeader) == wire.PreferRelease
+	l.setReleaseAsked(asks)
 	err := l.client.sendToOneAgent(ctx, l.agent, l.name, request, result, wire.StorageTimeout+responseSlack)
-	if asks && l.isReleasedByWrite(err) { // net/http has sent the write again, because its connection broke.
+	if asks && l.noteReleaseByWrite(err) { // net/http has sent the write again, because its connection broke.
 		err = status.CodeOutOfOrder.Errorf("the response to this write was lost: read to see whether it took effect")
 	}
-	if asks && !l.releases.CompareAndSwap(releaseAsked, 0) {
+	l.setReleaseAsked(false)
+	if l.hasSeenRelease() {
 		l.Abandon()
 	}
 	return err
 }
 
-// These are the values of Lease.releases, apart from zero.
-const (
-	releaseAsked = iota + 1 // The write in progress has asked the agent to release the lock.
-	releaseSeen             // Another response has shown that the agent has done so.
-)
+func (l *Lease) setReleaseAsked(asked bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseAsked = asked
+}
 
-// isReleasedByWrite reports whether err says that the lock was released, and a write of this lease has
-// requested that release. If so, it sets l.releases to releaseSeen.
-func (l *Lease) isReleasedByWrite(err error) bool {
+func (l *Lease) hasSeenRelease() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.releaseSeen
+}
+
+// noteReleaseByWrite reports whether err shows the release that a write of this lease has requested.
+func (l *Lease) noteReleaseByWrite(err error) bool {
 	if reasonOf(err) != status.ReasonReleased {
 		return false
 	}
-	return l.releases.CompareAndSwap(releaseAsked, releaseSeen) || l.releases.Load() == releaseSeen
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseSeen = l.releaseSeen || l.releaseAsked
+	return l.releaseSeen
 }

@@ -16,7 +16,8 @@ import (
 // ErrorOf returns the code and the details with which the server reports an error.
 func ErrorOf(err error) *status.Error {
 	if failure, ok := errors.AsType[*status.Error](err); ok && failure.Code != status.CodeCanceled {
-		if failure.Message == string(status.CodeClosed) { // A closed node returns only the code.
+		bare, _ := errors.AsType[status.Code](err)
+		if bare == status.CodeClosed && failure.Code == bare { // A closed node returns the code without details.
 			return errClosing()
 		}
 		return failure
