@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -95,7 +96,7 @@ func compareCallers(ctx context.Context, o options, out, progress io.Writer) err
 	columns, err := l.startColumns(ctx, progress)
 	var t table
 	if err == nil {
-		err = measureCallers(ctx, columns, o, &t)
+		err = measureCallers(ctx, columns, o, &t, progress)
 	}
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return err
@@ -106,7 +107,7 @@ func compareCallers(ctx context.Context, o options, out, progress io.Writer) err
 	full := markdownTable(callersSetting, rows(callersSetting), "embedded", "Connect", "Python", titleNode,
 		"plain HTTP", "command", "etcd", "etcdctl") + "\n" +
 		markdownTable(redlockSetting, rows(redlockSetting), append([]string{titleNode}, redlockTitles()...)...) +
-		"\n" + shortFooter()
+		fmt.Sprintf("\nRounds: %d. ", o.rounds) + shortFooter()
 	if _, err := io.WriteString(out, full); err != nil || !o.update {
 		return err
 	}
@@ -168,9 +169,9 @@ func (col column) has(c cell) bool {
 	return col.title == titleNode || slices.Contains(rateCells(), c) == slices.Contains(redlockTitles(), col.title)
 }
 
-// measureCallers measures the busy cells in interleaved rounds, and each idle cell once.
-func measureCallers(ctx context.Context, columns []column, o options, t *table) error {
-	cells := slices.Concat(slices.Repeat(append(busyCells(), rateCells()...), o.rounds), idleCells())
+// measureCallers measures all cells in interleaved rounds.
+func measureCallers(ctx context.Context, columns []column, o options, t *table, progress io.Writer) error {
+	cells := slices.Repeat(slices.Concat(busyCells(), rateCells(), idleCells()), o.rounds)
 	for _, c := range cells {
 		for _, i := range rand.Perm(len(columns)) {
 			if !columns[i].has(c) {
@@ -179,6 +180,9 @@ func measureCallers(ctx context.Context, columns []column, o options, t *table) 
 			if err := columns[i].measure(ctx, c, o.duration, t); err != nil {
 				return fmt.Errorf("%s, %s: %w", columns[i].title, c.label, err)
 			}
+		}
+		if r := t.find(callersSetting, c.label); r != nil {
+			fmt.Fprint(progress, markdownTable("so far", []row{*r}, slices.Sorted(maps.Keys(r.values))...))
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.IntVar(&o.rounds, "rounds", 3,
+	flag.IntVar(&o.rounds, "rounds", 5,
 		"how often to repeat the measurements on localhost; the table shows the medians")
 	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
 	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
