@@ -4,11 +4,11 @@ package conformance
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -16,7 +16,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/lab/poll"
 	"github.com/treequorum/dmutex/cmd/internal/lab/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/dmutex/x/api/wire"
 )
 
 // The interfaces are the columns of the table.
@@ -46,11 +45,16 @@ func behaviors() []behavior {
 		[...]string{"Yes", "Yes", "Yes, but see [the GIL][gil].", "Yes"},
 		map[string]func(*setup){"blocked work": blockedWork},
 	}, {
-		"A caller that was suspended beyond its wait reports a busy lock, and does not blame its agent.",
+		"A caller that was suspended in a wait, a read or a release does not blame its agent.",
 		everywhere("Yes"),
 		map[string]func(*setup){
-			"a suspended wait": func(s *setup) { s.suspends("lock 1") },
-			"a suspended try":  func(s *setup) { s.suspends("lock 0") },
+			"a suspended wait":                 func(s *setup) { s.suspends(1, "acquire", "lock 1", "busy") },
+			"a suspended wait with two agents": func(s *setup) { s.suspends(2, "acquire", "lock 1", "busy") },
+			"a suspended try":                  func(s *setup) { s.suspends(1, "acquire", "lock 0", "busy") },
+			"a suspended job":                  func(s *setup) { s.suspends(1, "acquire", "job", "ok") },
+			"a suspended release":              func(s *setup) { s.suspends(1, "release", "release", "ok") },
+			"a suspended read":                 func(s *setup) { s.suspends(1, "value", "peek", "ok") },
+			"a suspended read with two agents": func(s *setup) { s.suspends(2, "value", "peek", "ok") },
 		},
 	}, {
 		"The calls of a process get a lock in their order.",
@@ -124,26 +128,45 @@ func blockedWork(s *setup) {
 	r.expect("release", "ok")
 }
 
-// suspends stops a caller during its acquire call. The response arrives only after the caller has
+// suspends stops a caller during its first call of a kind. The response arrives only after the caller has
 // resumed, so its timeout always comes first.
-func (s *setup) suspends(command string) {
-	r := s.start(1)
-	r.takeOver()
-	r.inject("acquire", func(c *call) {
-		var request wire.AcquireRequest
-		if err := json.Unmarshal(c.body, &request); err != nil || request.Process.PID <= 0 {
-			r.t.Errorf("the call names no process: %s", c.body)
-			disconnect(c)
-		}
+func (s *setup) suspends(proxies int, kind, command, want string) {
+	r := s.start(proxies)
+	switch {
+	case want == "busy":
+		r.takeOver()
+	case kind == "release":
+		r.expect("lock 0", "ok")
+	}
+	r.inject(kind, func(c *call) {
 		time.Sleep(200 * time.Millisecond) // The caller begins to wait for the response.
-		_ = syscall.Kill(request.Process.PID, syscall.SIGSTOP)
+		r.signalCaller(syscall.SIGSTOP)
 		code, body := r.forward(c)
-		time.Sleep(time.Until(c.arrived.Add(6 * time.Second)))
-		_ = syscall.Kill(request.Process.PID, syscall.SIGCONT)
+		time.Sleep(time.Until(c.arrived.Add(suspension)))
+		r.signalCaller(syscall.SIGCONT)
 		time.Sleep(200 * time.Millisecond)
 		r.respond(c, code, body)
 	}, r.pass)
-	r.expect(command, "busy")
+	r.expect(command, want)
+}
+
+// suspension outlasts the timeouts of these calls.
+const suspension = 9 * time.Second
+
+// signalCaller sends a signal to the driver and its children, one of which may be the command.
+func (r *trial) signalCaller(signal syscall.Signal) {
+	pids := []string{strconv.Itoa(r.driver.PID())}
+	files, _ := filepath.Glob("/proc/" + pids[0] + "/task/*/children") // The pattern is valid.
+	for _, file := range files {
+		children, _ := os.ReadFile(file) // The thread may have exited.
+		pids = append(pids, strings.Fields(string(children))...)
+	}
+	for _, text := range pids {
+		pid, _ := strconv.Atoi(text)
+		if err := syscall.Kill(pid, signal); err != nil {
+			r.t.Error(err)
+		}
+	}
 }
 
 // orderOfCalls delays the first call, as a new connection can.

@@ -69,6 +69,8 @@ func (d *commandDriver) perform(command, argument string) error {
 		return errors.Join(d.input.Close(), <-d.ended)
 	case "try":
 		return run("lock", "--try", argument, "--", "true")
+	case "peek":
+		return run("value", d.names[0])
 	case "job":
 		work := map[string]string{"waits": "trap 'exit 0' TERM; echo started; sleep 600 & wait"}[argument]
 		return run(slices.Concat([]string{"lock", "--once", "ever", "--retry-delay", "0s"}, d.flags, d.names,

@@ -28,6 +28,7 @@
 //	chdir             changes the working directory
 //	order             makes four calls at once, the third as a reader; an error if they run in another order
 //	try NAME          acquires and releases another lock
+//	peek              reads the value of the lock without acquiring it
 //	listen PATH       creates the file when the lease notifies its work of its end
 //	max-hold SECONDS  sets the longest time of later jobs
 //	period PERIOD     sets the period of later jobs, instead of ever

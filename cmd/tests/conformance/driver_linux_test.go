@@ -94,6 +94,8 @@ func (d *goDriver) perform(ctx context.Context, command, argument string) (err e
 		return leadTwice(ctx, d.locks.Mutex(d.name))
 	case "try":
 		return d.locks.Mutex(argument).Do(ctx, func(context.Context, *dmutex.Lease) error { return nil })
+	case "peek":
+		_, err = d.locks.Mutex(d.name).Peek(ctx)
 	case "lock":
 		lock := (*dmutex.Mutex).Lock
 		if seconds == 0 {

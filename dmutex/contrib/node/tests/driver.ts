@@ -3,7 +3,7 @@ import { once as event } from "node:events";
 import { writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { acquire, lead, type Lease, lock, once } from "../src/index.ts";
+import { acquire, lead, type Lease, lock, once, peek } from "../src/index.ts";
 
 const name = process.argv[2];
 const interrupt = new AbortController();
@@ -40,6 +40,7 @@ const commands: Record<string, (argument: string) => unknown> = {
   chdir: () => process.chdir("/"),
   block: (seconds) => block(Number(seconds) * 1000),
   try: (other) => lock(other, { timeout: 0 }, () => {}),
+  peek: () => peek(name),
   listen: (path) => lease.signal.addEventListener("abort", () => writeFileSync(path, "")),
   async order() {
     const seen: number[] = [];

@@ -99,6 +99,8 @@ def perform(command: str, argument: str) -> str:
     elif command == "try":
         with dmutex.lock(argument, timeout=0):
             pass
+    elif command == "peek":
+        dmutex.peek(sys.argv[1])
     elif command == "listen":
         threading.Thread(target=touch_after, args=(lock.lease.step_down, argument), daemon=True).start()
     elif command == "lead":
