@@ -210,23 +210,30 @@ class Agents:
             too_slow = may_pause and any(error.code == "too_slow" for error in errors)
             await task.pause(TOO_SLOW_PAUSE if too_slow else min(pause, left))
 
-    def get(self, target: str, waits: bool = False) -> dict[str, Any]:
-        """Make a call that needs no lease, at any agent. With waits, it is a retried long poll."""
+    def get(self, target: str, index: str | None = None) -> dict[str, Any]:
+        """Make a call that needs no lease, at any agent. With an index, poll until that changes.
+
+        The polls follow each other in the background thread, so they keep their connection.
+        """
+        waits = index is not None
 
         async def main(task: Task) -> dict[str, Any]:
             async def use(agent: Agent, several: bool) -> dict[str, Any]:
                 poll = LONG_POLL if waits and not needs_watching(agent, several) else SHORT_POLL
                 wait = poll - now() % poll  # The polls of all watches share their wakeups.
-                request = f"GET {target}&wait_ms={math.ceil(wait * 1000)}" if waits else f"GET {target}"
+                query = f"?index={index}&wait_ms={math.ceil(wait * 1000)}" if waits else ""
                 limit = task.after(poll + POLL_SLACK, task.is_ending)
                 connection = Connection(task.loop, agent)
                 try:
-                    return await self.call(connection, request, None, limit)
+                    return await self.call(connection, f"GET {target}{query}", None, limit)
                 finally:
                     connection.park()
 
             deadline = math.inf if waits else now() + 1
-            return await self.try_each(task, use, lambda: deadline)
+            while True:
+                response = await self.try_each(task, use, lambda: deadline)
+                if not waits or response["index"] != index:
+                    return response
 
         return run(main)
 

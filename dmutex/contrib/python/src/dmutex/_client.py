@@ -179,12 +179,11 @@ class Client:
         agents = self._agents()
         index = ""
         while True:
-            response = agents.get(f"{lock_path(name)}/holders?index={index}", waits=True)
+            response = agents.get(f"{lock_path(name)}/holders", index)
             check_name(name, response)
-            if response["index"] != index:
-                index = response["index"]
-                yield [Holder(h["host"], h.get("label", ""), "shared" in h, h.get("slot", 0))
-                       for h in response["holders"]]
+            index = response["index"]
+            yield [Holder(h["host"], h.get("label", ""), "shared" in h, h.get("slot", 0))
+                   for h in response["holders"]]
 
     def peek(self, name: str) -> bytes:
         """Return the value of a lock without acquiring it. It may show a write that later fails."""
