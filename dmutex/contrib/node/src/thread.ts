@@ -44,25 +44,24 @@ class Substitute implements Renewed {
     return Math.max(load(this.#covered.cells, HOLDER), load(this.#covered.cells, THREAD));
   }
 
-  get isOver(): boolean {
-    return this.#hasEnded || load(this.#covered.cells, HOLDER) < 0 || now() >= this.deadline;
+  isOverAt(time: number): boolean {
+    return this.#hasEnded || load(this.#covered.cells, HOLDER) < 0 || time >= this.deadline;
   }
 
-  get isBehind(): boolean {
-    const time = now();
-    return load(this.#covered.cells, HOLDER) - time < BEHIND * this.validity || time - load(beat, 0) > BLOCKED;
+  isBehindAt(time: number): boolean {
+    return load(this.#covered.cells, HOLDER) - time < BEHIND * this.validity;
   }
 
   /** Acts a moment later than the holder would, so that it never fails a job that has ended in time. */
-  endIfOverdue(): void {
-    if (this.isOver || now() < load(this.#covered.cells, OVERDUE) + LONGEST_TICK) return;
+  endIfOverdue(time: number): void {
+    if (time < load(this.#covered.cells, OVERDUE) + LONGEST_TICK || this.isOverAt(time)) return;
     this.#hasEnded = true;
     if (this.#covered.isJob) void recordOverdue(this);
   }
 
   update(result: Reply | Error, sent: number): void {
     const { id, cells } = this.#covered;
-    if (this.isOver) return;
+    if (this.isOverAt(now())) return;
     if (Error.isError(result)) {
       const { code, message, reason } = result as LockError;
       this.#hasEnded = hasCode(result, "not_held");
@@ -84,12 +83,14 @@ class Substitute implements Renewed {
 }
 
 function tick(): void {
+  const time = now();
+  const isBlocked = time - load(beat, 0) > BLOCKED;
   let pause = LONGEST_TICK;
   for (const [id, lease] of leases) {
-    lease.endIfOverdue();
-    const { isOver } = lease;
+    lease.endIfOverdue(time);
+    const isOver = lease.isOverAt(time);
     if (isOver) leases.delete(id);
-    if (!isOver && lease.isBehind) renewals.add(lease);
+    if (!isOver && (isBlocked || lease.isBehindAt(time))) renewals.add(lease);
     else renewals.remove(lease);
     pause = Math.min(pause, lease.validity / 16);
   }
