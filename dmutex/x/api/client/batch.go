@@ -151,7 +151,7 @@ func (b *batch) poll(ctx context.Context, leases []*Lease, s schedule) schedule 
 	sent := clock()
 	var request wire.WatchRequest
 	if !s.isUrgent {
-		request.WaitMS = ceilMS(b.pollTime(leases, s.end-sent))
+		request.WaitMS = ceilMS(b.pollTime(leases, sent, s.end))
 	}
 	results := renew(ctx, leases, request)
 	next := schedule{begin: sent + max(minRenewInterval, b.leastInterval(leases)/4), end: sent + b.ttl}
@@ -172,12 +172,12 @@ func (b *batch) poll(ctx context.Context, leases []*Lease, s schedule) schedule 
 
 // pollTime returns how long the agent should wait before it answers. That is usually until the members
 // have extended the leases. When a deadline is close, the caller must learn of its extension at once.
-func (b *batch) pollTime(leases []*Lease, untilExtension time.Duration) time.Duration {
+func (b *batch) pollTime(leases []*Lease, now, extension time.Duration) time.Duration {
 	pace := min(b.ttl, maxPace)
-	if slices.ContainsFunc(leases, func(l *Lease) bool { return l.untilDeadline() < b.ttl/2 }) {
+	if slices.ContainsFunc(leases, func(l *Lease) bool { return l.Deadline()-now < b.ttl/2 }) {
 		return max(pace/64, b.leastInterval(leases))
 	}
-	return max(pace/16, min(untilExtension, b.ttl/12))
+	return max(pace/16, min(extension-now, b.ttl/12))
 }
 
 func (b *batch) leastInterval(leases []*Lease) time.Duration {

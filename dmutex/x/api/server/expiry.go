@@ -153,22 +153,23 @@ func (l *lease) scheduleCheck() { l.expectCallWithin(nextCallTime) }
 
 // expectCallWithin is scheduleCheck for a caller that has the time grace for its next call.
 func (l *lease) expectCallWithin(grace time.Duration) {
-	delay := l.terms.Expires - l.server.cfg.Clock()
+	now := l.server.cfg.Clock()
+	delay := l.terms.Expires - now
 	mayHaveExited := l.seesCaller() && l.calls == 0
 	if delay <= 0 || mayHaveExited {
 		delay = grace
 	}
-	l.checkAfter(delay, 0)
+	l.checkAfter(now, delay, 0)
 }
 
 // checkAfter replaces the pending check with one that runs after delay. If pid is not zero, the
 // check runs earlier if that process exits.
-func (l *lease) checkAfter(delay time.Duration, pid int) {
+func (l *lease) checkAfter(now, delay time.Duration, pid int) {
 	l.cancelCheck()
 	if l.ended != nil || l.isAcquiring() {
 		return
 	}
-	l.expiry.checkAt = l.server.cfg.Clock() + delay
+	l.expiry.checkAt = now + delay
 	if l.expiry.timer == nil {
 		l.expiry.timer = time.AfterFunc(delay, func() { l.check(0) })
 	} else {
@@ -221,7 +222,8 @@ func (s *Server) awaitExit(ctx context.Context, pid int) bool {
 func (l *lease) check(exited int) {
 	l.mu.Lock()
 	reason, keeper := l.expire()
-	delay := l.terms.Expires - l.server.cfg.Clock()
+	now := l.server.cfg.Clock()
+	delay := l.terms.Expires - now
 	expiresSoon := 0 < delay && delay <= recheckInterval
 	if keeper != 0 && !expiresSoon {
 		delay = recheckInterval
@@ -230,7 +232,7 @@ func (l *lease) check(exited int) {
 		// The process only seems to run, so waiting for it again would be a busy loop.
 		keeper = wire.UnknownPID
 	}
-	l.checkAfter(delay, keeper)
+	l.checkAfter(now, delay, keeper)
 	held := l.held
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
