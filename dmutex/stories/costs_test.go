@@ -83,6 +83,7 @@ func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
 
 // The time counts from the moment at which the previous leader resigns, so it includes the handoff.
 func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const terms = 4
 	withClients(t, 2+*observers, func(t *testing.T, _ *lab.Cluster, clients []*dmutex.Node) {
 		var mu sync.Mutex

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const isReady = "<nil>"
@@ -119,6 +120,7 @@ func TestMemberIsReadyWhileAMajorityReachesIt(t *testing.T) {
 
 // A lost packet delays the replies behind it until TCP has retransmitted it.
 func TestReadyToleratesLateRepliesButReportsAPartition(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const ttl = proxy.DefaultLeaseTTL
 	synctest.Test(t, func(t *testing.T) {
 		cl := newCluster(t, lab.Options{Nodes: 3, Config: withLeaseTTL(ttl)})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // writeFault makes the writes of a call fail.
@@ -28,6 +29,7 @@ type writeTrial struct {
 // A failed write can reach some members, and appear later. Each call that writes therefore meets each
 // fault after each of its messages.
 func TestEveryWriteCanFail(t *testing.T) {
+	testsize.LeaveToCI(t)
 	faults := []writeFault{{leaves: true}, {fullDisks: []string{"n01", "n02"}}, {fullDisks: []string{"n02", "n03"}}}
 	for name, write := range map[string]func(*writeTrial) error{
 		"DoOnce": (*writeTrial).runJob, "Update": (*writeTrial).update, "ForgetJob": (*writeTrial).forgetJob,

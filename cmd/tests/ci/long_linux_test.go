@@ -74,6 +74,7 @@ func (c checkout) expect(line, want string, wantStatus int) {
 }
 
 func TestLongReportsEachStep(t *testing.T) {
+	testsize.LeaveToCI(t)
 	stall.CatchIgnored()
 	c := newCheckout(t, fakeSteps)
 	for _, tt := range []struct {

@@ -3,6 +3,8 @@ package ci
 import (
 	"fmt"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // fakeScanner reports the statements in the file found, in govulncheck's format OpenVEX.
@@ -11,6 +13,7 @@ case "$*" in *openvex*) echo "{\"statements\": [$(cat found)]}" ;; *binary*) [ !
 `
 
 func TestVulnFailsOnlyForWhatIsNotExplained(t *testing.T) {
+	testsize.LeaveToCI(t)
 	c := newCheckout(t, fakeSteps, "jq")
 	c.write("SECURITY.md", read(t, root+"/SECURITY.md"))
 	c.write("bin/govulncheck", fakeScanner)

@@ -245,6 +245,7 @@ func TestHoldersAndWaitersLearnTheCause(t *testing.T) {
 // An agent starts with an expired certificate, names only that cause, and joins once the
 // certificate is renewed. The renewal needs no other member.
 func TestAgentStartsAfterItsCertificateHasExpired(t *testing.T) {
+	testsize.LeaveToCI(t)
 	simulate(t, func(op *operator) {
 		op.issue(op.ca, shortLife, members()...)
 		op.start(members()...)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/lab/simhost"
 	"github.com/treequorum/dmutex/dmutex/lab"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 const (
@@ -91,6 +92,7 @@ func (op *operator) get(name, path string) string {
 }
 
 func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for name, prepare := range map[string]func(*operator){
 		"first start": func(op *operator) { op.launch(append(members(), edge)...) },
 		"all members are wiped": func(op *operator) {
@@ -124,6 +126,7 @@ func TestEveryOutputSaysThatTheClusterWaitsForInit(t *testing.T) {
 
 // Each call is the first one in a new cluster, and begins early in the startup wait.
 func TestFirstCallSaysThatTheClusterWaitsForInit(t *testing.T) {
+	testsize.LeaveToCI(t)
 	simulate(t, func(op *operator) {
 		all := append(members(), edge)
 		op.launch(all...)
@@ -138,6 +141,7 @@ func TestFirstCallSaysThatTheClusterWaitsForInit(t *testing.T) {
 }
 
 func TestFirstStartAlarmsNobody(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for name, start := range map[string]func(*operator){
 		"at once": func(op *operator) { op.launch(members()...) },
 		"by hand": func(op *operator) {
@@ -209,6 +213,7 @@ func TestInitIsSafeToRepeat(t *testing.T) {
 }
 
 func TestMembersWithoutTheirMajorityAreNotToldToRunInit(t *testing.T) {
+	testsize.LeaveToCI(t)
 	simulate(t, func(op *operator) {
 		op.found()
 		op.stop("h3", os.Kill)

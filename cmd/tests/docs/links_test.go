@@ -134,6 +134,7 @@ func resolves(file, heading string) bool {
 
 // anchor returns the fragment that GitHub generates for a heading.
 func anchor(title string) string {
+	isDropped := func(r rune) bool { return !unicode.In(r, unicode.L, unicode.N) && r != '_' && r != '-' }
 	title = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(title)), " ", "-")
-	return regexp.MustCompile(`[^\p{L}\p{N}_-]`).ReplaceAllString(title, "")
+	return strings.Join(strings.FieldsFunc(title, isDropped), "")
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // self is the path of this module.
@@ -50,6 +52,7 @@ func TestGoModNamesNoNewModule(t *testing.T) {
 }
 
 func TestOnlyTheLabLinksTheTerminalLibrary(t *testing.T) {
+	testsize.LeaveToCI(t)
 	drawsOnTerminals := func(module string) bool {
 		return strings.HasPrefix(module, "charm.land/") || strings.HasPrefix(module, "github.com/charmbracelet/")
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // installDirs lists the directories in which the README and the Debian package install dmutex.
@@ -28,6 +30,7 @@ func examples(t *testing.T, pattern string) map[string][][]string {
 }
 
 func TestCronExamplesFindTheProgramWhereverItIsInstalled(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for file, found := range examples(t, `(?m)(?:^ *PATH=(.*)\n)?^ *(?:[0-9*/]+ ){5} *root +(\S*dmutex) `) {
 		for _, example := range found {
 			searched, program := strings.Split(example[1], ":"), example[2]

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // local stands for a result that no other version computes again.
@@ -65,6 +67,7 @@ func pinnedFunctions() map[string]string {
 }
 
 func TestEachHashAndIdentityHasAPin(t *testing.T) {
+	testsize.LeaveToCI(t)
 	p, unseen := load(t), pinnedFunctions()
 	p.functions(func(name string, decl *ast.FuncDecl) {
 		if !p.hashes(decl) && !identifies(decl) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/lab/srcedit"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // equipment matches the packages that exist only for tests and for the lab.
@@ -79,6 +80,7 @@ func eachFile(t *testing.T, f func(path, text string)) {
 }
 
 func TestShippedCodeLinksNoTestEquipment(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, dir := range linked(t) {
 		if equipment.MatchString(dir) {
 			t.Errorf("shipped code links %s, which is for tests and for the lab", dir)
@@ -88,6 +90,7 @@ func TestShippedCodeLinksNoTestEquipment(t *testing.T) {
 
 // The directories come from the files, so that a build tag cannot hide a package.
 func TestOtherPackagesAreShipped(t *testing.T) {
+	testsize.LeaveToCI(t)
 	known := linked(t)
 	eachFile(t, func(file, _ string) {
 		dir := path.Dir(file)

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // These calls compile for Windows, but do not work there as they do on Linux.
@@ -19,6 +21,7 @@ var unportable = []struct {
 }
 
 func TestCodeForWindowsIsPortable(t *testing.T) {
+	testsize.LeaveToCI(t)
 	windows := build.Default
 	windows.GOOS = "windows"
 	eachFile(t, func(path, text string) {

@@ -59,7 +59,7 @@ func ticks(t *testing.T, text string, days int) (all []time.Time) {
 func TestZonesOfHostsNeitherRepeatNorStopAJob(t *testing.T) {
 	zones := []string{"UTC", "America/Los_Angeles", "Asia/Tokyo", "Europe/Berlin", "Pacific/Chatham"}
 	for _, line := range [][2]string{{"0 3 * * *", "daily"}, {"0 3 * * *", "0 3 * * *"}, {"0 * * * *", "daily"}} {
-		for i := range zones {
+		for i := range testsize.First(1, zones) {
 			type start struct {
 				at   time.Time
 				zone string
@@ -99,6 +99,7 @@ func TestZonesOfHostsNeitherRepeatNorStopAJob(t *testing.T) {
 
 // A caller that cannot name its zone sends only the offset of each reading.
 func TestChangeOfClocksWithoutAZoneNameSkipsNothing(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, line := range [][2]string{{"0 6 * * *", "0 6 * * *"}, {"0 0 * * *", "daily"}, {"0 0 1 * *", "monthly"}, {"0 */6 * * *", "0 */6 * * *"}} {
 		h := new(history)
 		for _, at := range ticks(t, line[0]+" Europe/Berlin", 370) {
@@ -113,7 +114,7 @@ func TestHourlyCallsWithAChosenZoneNeverFail(t *testing.T) {
 	for _, text := range []string{"daily UTC", "monthly UTC", "0 9-17 * * * Asia/Tokyo"} {
 		for _, zone := range []string{"Europe/Berlin", "Europe/London"} {
 			h := &history{zoneIsChosen: true}
-			for _, at := range ticks(t, "0 * * * * "+zone, 40)[23:] {
+			for _, at := range ticks(t, "0 * * * * "+zone, testsize.Of(4, 40))[23:] {
 				if _, err := h.call(t, text, at, zone); err != nil {
 					t.Errorf("%q in %s at %v: %v", text, zone, at, err)
 				}
@@ -131,7 +132,7 @@ func TestZoneOfTheSchedulerSkipsNothingInSilence(t *testing.T) {
 		}
 		for _, scheduler := range zones {
 			for _, own := range zones {
-				h, all := new(history), ticks(t, line[0]+" "+scheduler, 60)
+				h, all := new(history), ticks(t, line[0]+" "+scheduler, testsize.Of(10, 60))
 				for _, at := range all {
 					response, err := h.call(t, line[1]+" "+own, at, scheduler, own)
 					if err == nil && !response.Run || err != nil && (own == scheduler || !strings.Contains(err.Error(), "'"+line[1]+" "+scheduler+"'")) {
@@ -183,7 +184,7 @@ func TestUnknownZoneOfASchedulerSkipsNothingInSilence(t *testing.T) {
 	skips := 0
 	for _, line := range lines {
 		schedule := cmp.Or(line[1], line[0])
-		for _, zone := range zones {
+		for _, zone := range testsize.First(1, zones) {
 			h := new(history)
 			for _, at := range ticks(t, line[0]+" "+zone, testsize.Of(15, 366)) {
 				response, err := h.call(t, schedule+" UTC", at, "UTC")
@@ -224,14 +225,14 @@ func TestCallerThatPollsIsOnlyWarned(t *testing.T) {
 	for schedule, runs := range map[string]int{"daily": 365, "0 9,17 * * *": 730, "weekly": 52} {
 		for _, zones := range [][]string{{"Europe/Berlin"}, nil} {
 			h, warnings := new(history), 0
-			for _, at := range ticks(t, "hourly UTC", testsize.Of(8, 365)) {
+			for _, at := range ticks(t, "hourly UTC", testsize.Of(3, 365)) {
 				response, err := h.call(t, schedule+" Europe/Berlin", at, zones...)
 				if err != nil || response.Warning != "" && zones == nil {
 					t.Fatalf("%q at %v: got %+v and %v", schedule, at, response, err)
 				}
 				warnings += min(1, len(response.Warning))
 			}
-			if want := runs * testsize.Of(8, 365) / 365; len(h.runs) < want || len(h.runs) > want+2 {
+			if want := runs * testsize.Of(3, 365) / 365; len(h.runs) < want || len(h.runs) > want+2 {
 				t.Errorf("%q: %d runs, want %d", schedule, len(h.runs), want)
 			}
 			t.Logf("%q with the zones %v: %d warnings", schedule, zones, warnings)

@@ -18,6 +18,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/problem"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // Members and clients all see the same holder and waiters.
@@ -403,6 +404,7 @@ func TestOKToStopAsksWhomTheOthersReach(t *testing.T) {
 // A replacement that loses the disk needs more than a stop, because the others must also change the
 // voters. Such a replacement succeeds after each yes, although the fault remains.
 func TestOKToStopCoversTheLossOfTheDisk(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, test := range []struct{ members, fault, cuts, why string }{
 		{"abc", "fill c", "", "c cannot write to its disk"},
 		{"abc", "", "bc cb", "would have no quorum"},
@@ -547,6 +549,7 @@ func TestOKToStopIgnoresShortLeases(t *testing.T) {
 
 // Six callers arrive through three nodes, in each of many orders.
 func TestWaitersAreListedInTheOrderOfTheirService(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for _, nodes := range []string{"abcabc", "abbcca", "aaabbc", "abbbac", "aabacb"} {
 		for limit := range 3 {
 			withMembers(t, func(t *testing.T, cl *rig.Cluster) {
@@ -584,6 +587,7 @@ func TestWaitersAreListedInTheOrderOfTheirService(t *testing.T) {
 
 // An inspection of all locks is limited to some pages. The other names sort just before or after the prefix.
 func TestPrefixCostsOnlyItsOwnLocks(t *testing.T) {
+	testsize.LeaveToCI(t)
 	synctest.Test(t, func(t *testing.T) {
 		cl := rig.New(t, rig.Options{Members: 3})
 		cl.StartAll()

@@ -96,6 +96,7 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 // The cost of a thousand waiting callers does not grow over time. Canceled callers return at once,
 // and all other callers are served after the partition has healed.
 func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const callers = 1000
 	synctest.Test(t, func(t *testing.T) {
 		cl := rig.New(t, rig.Options{Members: 7}).StartAll()

@@ -89,6 +89,7 @@ func TestIdleLeasesCauseFewWakeupsAndChecks(t *testing.T) {
 
 // The partitions begin at different times between two checks of a lease.
 func TestIdleLeasesAreWarnedInTime(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const count, ttl, tolerance = 800, proxy.DefaultLeaseTTL, 750 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		var seen warnings

@@ -96,7 +96,7 @@ func TestPeriodsFollowRealSchedulers(t *testing.T) {
 		zone := loadZone([]string{"Europe/Berlin", "America/New_York", "Australia/Sydney"}[r.IntN(3)])
 		text := fmt.Sprintf("CRON_TZ=%v %s %s %s %s %s", zone, f[0].text, f[1].text, f[2].text, f[3].text, f[4].text)
 		from := time.Date(2027+r.IntN(14), 1, 1, 0, 0, 0, 0, zone)
-		to := from.AddDate(1, 0, 1)
+		to := from.AddDate(0, testsize.Of(4, 12), 1) // Each zone changes its clocks by April.
 		isFixed := !f[0].isStar() && !f[1].isStar()
 		debian, kubernetes := debianTicks(f, from, to), kubernetesTicks(t, text, isFixed, from, to)
 		p, err := Parse(text)
@@ -104,7 +104,8 @@ func TestPeriodsFollowRealSchedulers(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, ticks := range map[string][]time.Time{"Debian": debian, "Kubernetes": kubernetes} {
-			for i, tick := range ticks[:max(0, len(ticks)-1)] {
+			for i := 0; i+1 < len(ticks); i += testsize.Of(1+len(ticks)/500, 1) {
+				tick := ticks[i]
 				start, end := p.Bounds(tick)
 				next, overdue := ticks[i+1], p.Overdue(tick)
 				if tick.Sub(start) != maxEarly || end.After(next) {

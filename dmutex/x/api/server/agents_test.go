@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // These are the addresses of the agents on n01 and n02. The node n03 has no agent.
@@ -151,6 +152,7 @@ func (caller *lossyCaller) wantLease(lease *client.Lease, err error) {
 }
 
 func TestEachCallFindsTheAgentThatWorks(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for what, f := range faults() {
 		for name, call := range map[string]func(context.Context, *lossyCaller){
 			"Lock": func(ctx context.Context, caller *lossyCaller) {

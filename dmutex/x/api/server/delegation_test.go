@@ -22,6 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // delegate stands for the processes that have the value secret of a lease of x.
@@ -243,7 +244,7 @@ func TestValueSecretEndsWithItsLease(t *testing.T) {
 			d.want("200", "x/acquire", "{"+ownSecret+"}")
 		},
 	} {
-		for _, kind := range []string{"", `,"shared":true`, `,"limit":2`} {
+		for _, kind := range testsize.First(1, []string{"", `,"shared":true`, `,"limit":2`}) {
 			inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 				c.wantValue("b", nil)(c.client.SetValue(t.Context(), "x", client.Write{Data: []byte("b")}, 0))
 				d := c.delegate("," + ownSecret + kind)

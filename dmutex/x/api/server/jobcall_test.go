@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // jobRun is one call of the job x over plain HTTP.
@@ -105,6 +106,7 @@ func TestAgentRunsThePolicyOfAJob(t *testing.T) {
 
 // Each caller fails to start the only attempt of the job, which must remain for the next one.
 func TestNoAttemptIsSpentOnACallerThatNeverStarts(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const once = `"attempts":1,`
 	behindHolder := func(c *cluster, wait func(ctx context.Context), lasts time.Duration) {
 		holder := c.hold("n02", "x")

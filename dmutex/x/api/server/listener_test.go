@@ -50,6 +50,7 @@ func headerLines(n int) string {
 }
 
 func TestNoRequestWithTooManyLinesReachesAHandler(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const head = "GET / HTTP/1.1\r\nHost: localhost\r\n"
 	many := headerLines(2 * maxHeaderLines)
 	for _, secure := range []bool{false, true} {
@@ -208,6 +209,7 @@ func TestAnonymousPeersEvictNoCaller(t *testing.T) {
 // Each caller needs longer than idleGrace to complete its request, as on a busy or a distant host.
 // The agent may be busy before that.
 func TestBurstOfSlowCallersIsServed(t *testing.T) {
+	testsize.LeaveToCI(t)
 	const callers = 2 * maxAnonymous
 	request := get("/v1/status", "Authorization: Bearer "+testToken)
 	for _, busy := range []time.Duration{0, 2 * burstPatience} {

@@ -16,6 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/lab"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // listPage is one response of any paged list.
@@ -93,6 +94,7 @@ func namesOf[T any](t *testing.T, list iter.Seq2[T, error], name func(T) string)
 // A limit, the size of a member's page and the time of a call can each end a page. Whichever does, a
 // caller that follows the pages gets each name once, and in order.
 func TestEveryPagedListIsComplete(t *testing.T) {
+	testsize.LeaveToCI(t)
 	inCluster(t, clusterOptions{members: 3, state: inMemory, ttl: 15 * time.Second}, func(t *testing.T, c *cluster) {
 		all, release := c.storeNames()
 		defer release()

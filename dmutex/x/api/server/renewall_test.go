@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func (c *cluster) acquireKeys(names ...string) (keys []wire.LeaseKey) {
@@ -125,6 +126,7 @@ func TestRenewalOfSeveralLeasesRefusesBadBodies(t *testing.T) {
 }
 
 func TestManyLeasesSurviveARestartOnFewConnections(t *testing.T) {
+	testsize.LeaveToCI(t)
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		var leases client.Leases
 		for i := range wire.MaxRenewed + 20 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/x/api/client"
 	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/share"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 func adminOf(prefix string) string { return tokensOf(prefix, prefix)[2] }
@@ -78,6 +79,7 @@ func (c *cluster) useEverything(token, name string) {
 }
 
 func TestGreedyPrefixesLeaveRoomForOthers(t *testing.T) {
+	testsize.LeaveToCI(t)
 	for name, test := range map[string]struct {
 		leases, conns int // The limits of the server.
 		requests      int

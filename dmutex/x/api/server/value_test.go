@@ -24,6 +24,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/x/api/proxy"
 	"github.com/treequorum/dmutex/dmutex/x/api/server/internal/auth"
 	"github.com/treequorum/dmutex/dmutex/x/api/wire"
+	"github.com/treequorum/dmutex/node/lab/testsize"
 )
 
 // wantValue checks the result of a call that returns a value.
@@ -62,6 +63,7 @@ func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
 
 // The values fill several pages of the node, and the token's prefix begins in the middle of one.
 func TestValuesAreListedInPagesWithinTheTokensPrefix(t *testing.T) {
+	testsize.LeaveToCI(t)
 	inCluster(t, clusterOptions{members: 3, state: onDisk}, func(t *testing.T, c *cluster) {
 		var names []string
 		for i := range 150 {
