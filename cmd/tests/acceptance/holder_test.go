@@ -160,7 +160,7 @@ func TestStopAllWithAnotherProcessGroup(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(startSeven(t), contestOptions{waiterTicks: 400, holderWrapper: []string{"setsid", "--fork", "--wait"}})
 		supervisors := c.supervisors()
-		group := -childOf(t, childOf(t, supervisors[0])) // A negative PID addresses the process group.
+		group := -childOf(t, childOf(t, supervisors[1])) // A negative PID addresses the process group.
 		c.pause(append(supervisors, group)...)
 		signal(t, syscall.SIGCONT, group) // Let the process write before its supervisors resume.
 		poll.Until(t, patience, "a late write", func() bool {
@@ -177,14 +177,15 @@ func TestStopAllWithAnotherProcessGroup(t *testing.T) {
 	})
 }
 
-// supervisors returns the PIDs of the holder's guard, of its "dmutex lock" and of its agent.
+// supervisors returns the PIDs of the holder's "dmutex lock", of its guard and of its agent. They must be
+// stopped in this order, because "dmutex lock" continues a stopped guard.
 func (c *contest) supervisors() []int {
 	c.cluster.t.Helper()
 	agent, err := c.cluster.Agent("n1")
 	if err != nil {
 		c.cluster.t.Fatal(err)
 	}
-	return []int{childOf(c.cluster.t, c.holder.PID()), c.holder.PID(), agent.PID()}
+	return []int{c.holder.PID(), childOf(c.cluster.t, c.holder.PID()), agent.PID()}
 }
 
 // pause stops processes. It returns when the waiter's command has started and two lease TTLs have
@@ -197,10 +198,24 @@ func (c *contest) pause(pids ...int) {
 		}
 	})
 	stopped := time.Now()
-	signal(c.cluster.t, syscall.SIGSTOP, pids...)
+	for _, pid := range pids {
+		signal(c.cluster.t, syscall.SIGSTOP, pid)
+		poll.Until(c.cluster.t, patience, "a process stops", func() bool { return isStopped(pid) })
+	}
 	poll.Until(c.cluster.t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
 	within(c.cluster.t, "next holder after the stop", by(c.journal.entries(c.cluster.t), "waiter")[0].at.Sub(stopped), bound)
 	time.Sleep(max(0, 2*ttl-time.Since(stopped)))
+	for _, pid := range pids {
+		if !isStopped(pid) {
+			c.cluster.t.Fatalf("process %d has not remained stopped", pid)
+		}
+	}
+}
+
+// isStopped reports whether a signal has stopped a process, or the leader of a process group.
+func isStopped(pid int) bool {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", max(pid, -pid))) // A process that has exited is not stopped.
+	return strings.Contains(string(stat), ") T ")
 }
 
 func signal(t testing.TB, s syscall.Signal, pids ...int) {
