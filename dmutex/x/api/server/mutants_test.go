@@ -69,7 +69,8 @@ func TestChecksCatchMutants(t *testing.T) {
 			overlay := srcedit.Overlay(t, srcedit.Edit{File: m.file, Old: m.right, New: m.wrong})
 			testsize.SkipUnlessFull(t)
 			pkg := path.Join("../../../..", path.Dir(m.file))
-			output, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", m.test, pkg).CombinedOutput()
+			run := exec.CommandContext(t.Context(), "go", "test", "-tags", "slow", "-vet=off", "-overlay", overlay, "-run", m.test, pkg)
+			output, _ := run.CombinedOutput()
 			if !strings.Contains(string(output), "--- FAIL") || !strings.Contains(string(output), m.finding) {
 				t.Errorf("%s has not caught the mutant:\n%s", m.test, output)
 			}
