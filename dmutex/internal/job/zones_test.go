@@ -225,14 +225,14 @@ func TestCallerThatPollsIsOnlyWarned(t *testing.T) {
 	for schedule, runs := range map[string]int{"daily": 365, "0 9,17 * * *": 730, "weekly": 52} {
 		for _, zones := range [][]string{{"Europe/Berlin"}, nil} {
 			h, warnings := new(history), 0
-			for _, at := range ticks(t, "hourly UTC", testsize.Of(3, 365)) {
+			for _, at := range ticks(t, "hourly UTC", testsize.Of(8, 365)) {
 				response, err := h.call(t, schedule+" Europe/Berlin", at, zones...)
 				if err != nil || response.Warning != "" && zones == nil {
 					t.Fatalf("%q at %v: got %+v and %v", schedule, at, response, err)
 				}
 				warnings += min(1, len(response.Warning))
 			}
-			if want := runs * testsize.Of(3, 365) / 365; len(h.runs) < want || len(h.runs) > want+2 {
+			if want := runs * testsize.Of(8, 365) / 365; len(h.runs) < want || len(h.runs) > want+2 {
 				t.Errorf("%q: %d runs, want %d", schedule, len(h.runs), want)
 			}
 			t.Logf("%q with the zones %v: %d warnings", schedule, zones, warnings)
